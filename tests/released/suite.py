@@ -45,6 +45,9 @@ def apply_differences(folder, accepted, changelog):
             if kind == "moved":
                 _offer_at_old_place(folder, entry["old"], entry["new"], entry["names"])
                 continue
+            if kind == "withdrawn":
+                _withdraw(folder, entry)
+                continue
             if kind not in KINDS or not entry.keys() >= {"why", "file", "old", "new"}:
                 raise ValueError(f"{entry} needs why, file, old, new, and a kind among {KINDS}")
             if kind == "correction" and not (entry.get("note") and entry["note"] in notes):
@@ -53,6 +56,20 @@ def apply_differences(folder, accepted, changelog):
             if not path.is_file() or entry["old"] not in path.read_text():
                 raise ValueError(f"the release's {entry['file']} lacks {entry['old']!r}")
             path.write_text(path.read_text().replace(entry["old"], entry["new"]))
+
+
+def _withdraw(folder, entry):
+    """Remove the named tests of a file, or all of it."""
+    path = folder / entry["file"]
+    if not (entry.get("why") and path.is_file()):
+        raise ValueError(f"{entry} needs why, and a file that the release has")
+    if "tests" not in entry:
+        path.unlink()
+        return
+    text = path.read_text()
+    if missing := [name for name in entry["tests"] if f"def {name}(" not in text]:
+        raise ValueError(f"the release's {entry['file']} lacks {missing}")
+    path.write_text(f"{text}\ndel {', '.join(entry['tests'])}\n")
 
 
 def _offer_at_old_place(folder, old, new, names):
@@ -83,6 +100,8 @@ def _assemble(folder):
     with zipfile.ZipFile(io.BytesIO(exported)) as archive:
         archive.extractall(folder)
     shutil.copy(HERE / "selection.py", folder / "tests/released")
+    # It starts the product's processes by private names.
+    shutil.copy(ROOT / "tests/cli/fork_server.py", folder / "tests/cli")
     # The tests look there for Gitea and sandbox-runtime.
     (folder / ".venv").symlink_to(ROOT / ".venv")
     accepted, changelog = (HERE / "accepted.toml").read_text(), (ROOT / "CHANGELOG.md").read_text()

@@ -9,21 +9,21 @@ Run as a script, this prints one JSON object that maps each name to the facts th
     limit:int   its type
     !title      it is required
 
+Of the Python names, it prints only those that the user's pages show.
 `record.py` runs this file against the release, so it imports nothing from `tests`.
 """
 
-import importlib
 import inspect
 import json
 import pkgutil
 import re
+from importlib import import_module
 from pathlib import Path
 
 import click
 
 from cli import group
 from mesh.core.errors import MeshError
-from mesh.core.version import VERSION
 from worknode_mesh import FOLDER
 
 PUBLIC_MODULES = (
@@ -54,7 +54,7 @@ PUBLIC_OBJECTS = (
 def surface() -> dict[str, set[str]]:
     [root] = {value for value in vars(group).values() if isinstance(value, click.Group)}
     entries = [*_command("command mesh", root), *_routes(), *_tools(), *_python()]
-    entries += [("settings", _load("cli.daemon.settings", "cli.settings").SETTINGS)]
+    entries += [("settings", import_module("cli.daemon.settings").SETTINGS)]
     entries += [("log events", _log_events())]
     return {name: set(facts) for name, facts in entries}
 
@@ -67,10 +67,6 @@ def breaks(old: dict[str, set[str]], new: dict[str, set[str]]) -> list[str]:
         lines += [f"{name}: lost {fact}" for fact in lost if not fact.startswith("!")]
         lines += [f"{name}: now requires {fact[1:]}" for fact in added if fact.startswith("!")]
     return sorted(lines)
-
-
-def _load(module, module_in_first_release):
-    return importlib.import_module(module_in_first_release if VERSION == "0.1.0" else module)
 
 
 def _command(name, command):
@@ -104,7 +100,7 @@ def _schema(properties, required):
 
 
 def _routes():
-    document = _load("mesh.api.http.openapi", "mesh.api.web.openapi").document()
+    document = import_module("mesh.api.http.openapi").document()
     for path, methods in document["paths"].items():
         for method, spec in methods.items():
             facts = [parameter["name"] for parameter in spec.get("parameters", ())]
@@ -115,7 +111,7 @@ def _routes():
 
 
 def _tools():
-    for name, tool in _load("mesh.api.mcp.protocol", "mesh.api.mcp").TOOLS.items():
+    for name, tool in import_module("mesh.api.mcp.protocol").TOOLS.items():
         yield f"tool {name}", _schema(tool.arguments, tool.required)
 
 
@@ -129,7 +125,7 @@ def _log_events():
 def _python():
     names = list(PUBLIC_OBJECTS)
     for path in PUBLIC_MODULES:
-        module = importlib.import_module(path)
+        module = import_module(path)
         defined = [key for key, value in vars(module).items() if _module_of(value) == path]
         names += [f"{path}:{key}" for key in getattr(module, "__all__", defined) if key[0] != "_"]
     for name in names:
@@ -176,6 +172,22 @@ def _parameters(function):
             yield f"!{parameter.name}"
 
 
+def shown(entries: dict[str, set[str]], words: set[str]) -> dict[str, set[str]]:
+    """Leave out the Python names and attributes that are not among the manual's *words*."""
+    return {
+        name: {fact for fact in facts if not fact.startswith(".") or fact[1:] in words}
+        for name, facts in entries.items()
+        if not name.startswith("python ") or words.issuperset(name.partition(":")[2].split("."))
+    }
+
+
+def _words_of_the_users_pages():
+    pages = [Path(FOLDER, "README.md"), *Path(FOLDER, "docs").rglob("*.md")]
+    texts = (page.read_text() for page in pages if "development" not in page.parts)
+    return {word for text in texts for word in re.findall(r"\w+", text)}
+
+
 if __name__ == "__main__":
-    snapshot = {name: " ".join(sorted(facts)) for name, facts in surface().items()}
+    entries = shown(surface(), _words_of_the_users_pages())
+    snapshot = {name: " ".join(sorted(facts)) for name, facts in entries.items()}
     print(json.dumps(snapshot, indent=0, sort_keys=True))

@@ -1,5 +1,6 @@
 """`make test-released` accepts only listed differences, and omits only unchanged tests."""
 
+import runpy
 import tomllib
 from pathlib import Path
 
@@ -30,6 +31,15 @@ def test_each_accepted_correction_is_in_the_upgrade_notes():
     corrections = tomllib.loads((HERE / "accepted.toml").read_text()).get("correction", [])
     notes = upgrade_notes((ROOT / "CHANGELOG.md").read_text())
     assert [entry["note"] for entry in corrections if entry["note"] not in notes] == []
+
+
+def test_a_withdrawn_test_is_removed_and_the_others_stay(tmp_path):
+    (tmp_path / "a.py").write_text("def test_a(): ...\ndef test_b(): ...")
+    entry = '[[withdrawn]]\nwhy = "w"\nfile = "a.py"\ntests = ["test_a"]'
+    apply_differences(tmp_path, entry, CHANGELOG)
+    assert {"test_a", "test_b"} & runpy.run_path(tmp_path / "a.py").keys() == {"test_b"}
+    with pytest.raises(ValueError, match="lacks"):
+        apply_differences(tmp_path, entry.replace("test_a", "test_c"), CHANGELOG)
 
 
 def test_a_difference_edits_its_test(tmp_path):
