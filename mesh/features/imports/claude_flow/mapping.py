@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from crdt.classes import define, field
+from mesh.features.imports import statuses
 from mesh.features.imports.claude_flow.stores import Row
 from mesh.features.imports.claude_flow.values import (
     GONE,
@@ -27,7 +28,6 @@ from mesh.features.imports.claude_flow.values import (
     unpacked,
 )
 from mesh.features.imports.items import LEGACY, Item
-from mesh.worknode.fuzzy_match import is_deferred
 
 COUNTED: Final = ("swarms", "tasks", "agents", "decisions", "notes", "comments", "raw")
 _HOLDERS: Final = (
@@ -298,7 +298,8 @@ class Mapping:
             (type_, self._task(task.store, task.swarm, target) or target)
             for type_, target in (*links, *item.links)
         ]
-        status = STATUSES.get(task.status, "blocked" if is_deferred(task.status) else "pending")
+        known = STATUSES.get(task.status) or statuses.understood_status(task.status)
+        status = known or statuses.HELD
         live = [
             agent
             for agent in dict.fromkeys(task.holders)

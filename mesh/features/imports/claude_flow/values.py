@@ -15,6 +15,7 @@ from mesh.worknode.fuzzy_match import as_choice
 STATUSES: Final = {
     "pending": "pending",
     "queued": "pending",
+    "stealable": "pending",
     "assigned": "claimed",
     "claimed": "claimed",
     "active": "claimed",

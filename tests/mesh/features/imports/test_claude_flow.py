@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from collections import Counter
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -69,10 +70,10 @@ def test_every_sample_imports_its_expected_counts_idempotently() -> None:
         "memory-store.json": {"notes": 18},
     }  # fmt: skip
     assert len(wanted) == 18 + 5
-    # The table counts the task that is `on_hold` as pending, but deferred work stays deferred.
-    on_hold = "samples/sqlite/03-hive-alpha50-wal.db"
-    wanted[on_hold]["pending"] -= 1
-    assert read_all(stores / on_hold).counts["statuses"]["blocked"] == 1
+    # The table counts a task that is `on_hold` or `blocked` as pending, but such work must wait.
+    for waiting in ("samples/sqlite/03-hive-alpha50-wal.db", "samples/json/v3-cli-claims"):
+        wanted[waiting] = dict(Counter(wanted[waiting]) - Counter(pending=1))
+        assert read_all(stores / waiting).counts["statuses"]["blocked"] == 1
     node = a_node()
     for name, counts in wanted.items():
         contents = read_all(stores / name)
