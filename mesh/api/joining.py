@@ -22,6 +22,7 @@ TICKET_NOTE: Final = "valid until"
 _REFUSED_S_MIN: Final = 4.0
 #: The goodbye codes with which a member rejects a ticket.
 _REFUSALS: Final = frozenset({1, 2, 3, 4})
+_VERSION_REFUSED: Final = 5
 #: The files that a node creates, in deletion order. The key comes after the database, so that a new
 #: key is never paired with the old database.
 _NODE_FILES: Final = (
@@ -65,6 +66,11 @@ def raise_refusal(status: dict[str, Any], waited_s: float) -> None:
     if waited_s < _REFUSED_S_MIN and any(dial["state"] == "dialing" for dial in tried):
         return
     for goodbye in status.get("goodbyes") or ():
+        if goodbye["code"] == _VERSION_REFUSED:
+            raise Denied(
+                f"a member refused this node's version: {goodbye['text']}",
+                hint="upgrade the older of the two, and join again",
+            )
         if goodbye["code"] in _REFUSALS:
             # The hint says the same.
             reason = goodbye["text"].removesuffix(": ask for a new one")

@@ -6,10 +6,10 @@ import sys
 import pytest
 
 import mesh
-from tests.cli.machine import Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin
 from tests.released.late_member import late_member
-from tests.released.release import REFUSED
+from tests.released.release import REFUSED, ReleasedMachine
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
@@ -75,6 +75,20 @@ def test_a_refused_member_sends_its_writes_after_its_upgrade(tmp_path, release):
         assert hub.ok("show", task)["result"]["text"] == "made apart"
         assert [it["title"] for it in hub.ok("list", "--kind", "task")] == ["Offline"]
         assert hub.ok("status")["outdated"] == [] and "versions" not in health(hub)
+
+
+def test_a_join_of_an_earlier_release_fails_at_once_and_leaves_its_ticket_valid(tmp_path):
+    hub, old = Machine(tmp_path / "hub"), ReleasedMachine(tmp_path / "old", REFUSED[-1])
+    new = Machine(tmp_path / "new")
+    try:
+        hub.ok("init")
+        hub.ok("up", *LOOPBACK_ONLY)
+        join = ("join", hub.ok("invite")["tickets"][0], *LOOPBACK_ONLY)
+        assert "needs 0.11.0 or later" in old.fails(6, *join)["message"]
+        new.ok(*join)
+    finally:
+        for machine in (hub, old, new):
+            machine.end()
 
 
 def test_a_refusal_raises_an_alert(tmp_path):
