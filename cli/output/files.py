@@ -56,7 +56,13 @@ def file_delete(data: list[FileView]) -> str:
 
 
 def file_keep(data: Retention) -> str:
+    path = one_line(data["path"])
+    period = (
+        f"are kept for {rounded_span(data['keep_s'])} after their task ends "
+        f"({rounded_span(data['keep_failed_s'])} if it failed)"
+    )
+    if data.get("is_set", True):
+        return f"files in {path} {period}"
     return (
-        f"files in {one_line(data['path'])} are kept for {rounded_span(data['keep_s'])} after "
-        f"their task ends ({rounded_span(data['keep_failed_s'])} if it failed)"
+        f"attached files in {path} stay as long as their task\nlogs, patches and bundles {period}"
     )

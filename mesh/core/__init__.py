@@ -20,6 +20,7 @@ Names:
 - `addresses` and `relays`: how the addresses of peers, SSH hosts and relays are written.
 - `address_forms`: reading the addresses in options and settings.
 - `regions` and `file_names`: the normal form of a region, and a safe local name for an attachment.
+- `id_alphabet`: the characters of ids.
 - `version`: the program's name and version.
 
 Data:

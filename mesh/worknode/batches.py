@@ -8,25 +8,36 @@ A task's key contains its input's position, or with `by_input` a digest of its i
 position is recognized by the key of its first task. A batch by input is recorded in another hidden
 set of the parent. That record also has the batch's latest size, since a call with fewer inputs
 creates no task that could store it.
+
+The parent also lists the tasks that the latest call has left out. So an edit costs space only for
+the rows that it replaces, and changes no finished task. That list is divided among registers by the
+first character of a task's id, since one entry could not hold all of it.
 """
 
 from __future__ import annotations
 
+import hashlib
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeVar
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET, DotCell
+from mesh.core.id_alphabet import ID_ALPHABET
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.worknode.reading import Readable, register
 from mesh.worknode.store import Store
+from mesh.worknode.text import id_text
 
 _KEY: Final = "_batch"
 _SIZE: Final = "_batch_size"
 _CANCELLED: Final = "_cancelled_batches"
 #: Its members are `SIZE KEY`, with a size of `?` while that is unknown.
 _BY_INPUT: Final = "_batches_by_input"
+#: The start of those registers' names. A value is the call's size, and then the starts of the ids.
+_LEFT_OUT: Final = "_batch_left_out"
+_ID_START_CHARACTERS: Final = 12
 _KEY_CHARACTERS_MAX: Final = 200
 
 Entry = TypeVar("Entry")
@@ -92,6 +103,49 @@ def by_input_writes(store: Store, parent: WorknodeId, key: str, size: int | None
         return []
     removals = [RemoveFromSet(parent, NS_PLAIN, _BY_INPUT, it) for it in records if it != record]
     return [*removals, AddToSet(parent, NS_PLAIN, _BY_INPUT, record)]
+
+
+def _left_out_register(key: str, initial: str) -> str:
+    digest = hashlib.blake2b(stored_key(key).encode(), digest_size=8).hexdigest()
+    return f"{_LEFT_OUT}:{digest}:{initial}"
+
+
+def _id_start(task: WorknodeId) -> str:
+    return id_text(task)[:_ID_START_CHARACTERS]
+
+
+def left_out_writes(
+    store: Store, parent: WorknodeId, key: str, *, size: int, tasks: list[WorknodeId], initials: str
+) -> list[Write]:
+    """Record that a call of *size* inputs has left out *tasks*, among the ids with *initials*."""
+    by_initial = defaultdict[str, list[str]](list)
+    for start in sorted(map(_id_start, tasks)):
+        by_initial[start[0]].append(start)
+    writes: list[Write] = []
+    for initial in initials:
+        name = _left_out_register(key, initial)
+        value = " ".join([str(size), *by_initial[initial]]) if by_initial[initial] else None
+        if value != store.value(parent, NS_PLAIN, name):
+            writes.append(SetRegister(parent, NS_PLAIN, name, value))
+    return writes
+
+
+def left_out(
+    store: Store, parent: WorknodeId, key: str, tasks: Iterable[WorknodeId]
+) -> set[WorknodeId]:
+    """
+    Return those of a batch's *tasks* that its latest call has left out.
+
+    A list with another size is that of an earlier call: the latest has not read all its inputs, or
+    has run on 0.11.0. Such a list is ignored, since it may name a task that is wanted again.
+    """
+    size = str(by_input_size(store, parent, key))
+    starts: set[str] = set()
+    for initial in ID_ALPHABET:
+        value = store.value(parent, NS_PLAIN, _left_out_register(key, initial))
+        if isinstance(value, str) and value.partition(" ")[0] == size:
+            starts.update(value.split()[1:])
+    return {task for task in tasks if _id_start(task) in starts} if starts else set()
 
 
 def first_with_displaced(

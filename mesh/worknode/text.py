@@ -23,6 +23,7 @@ from capability.values import (
     Value,
 )
 from mesh.core.errors import UsageError
+from mesh.core.id_alphabet import ID_ALPHABET
 
 #: Whatever `json.dumps` accepts. A precise type would force every reader of a view to cast.
 Json: TypeAlias = Any
@@ -32,13 +33,10 @@ ID_CHARACTERS: Final = 26
 SHORT_CHARACTERS: Final = 8
 TRASH_NAME: Final = ".trash"
 
-_DIGITS: Final = "abcdefghijklmnopqrstuvwxyz234567"
 #: Lookup tables for encoding an id (128 bits and two zeros) ten bits at a time.
-_PAIRS: Final = tuple(a + b for a in _DIGITS for b in _DIGITS)
+_PAIRS: Final = tuple(a + b for a in ID_ALPHABET for b in ID_ALPHABET)
 _WHOLE_ID: Final = re.compile(rf"[a-zA-Z2-7]{{{ID_CHARACTERS}}}")
-_TO_DIGITS: Final = str.maketrans(
-    "abcdefghijklmnopqrstuvwxyz234567", "0123456789abcdefghijklmnopqrstuv"
-)
+_TO_DIGITS: Final = str.maketrans(ID_ALPHABET, "0123456789abcdefghijklmnopqrstuv")
 _SHIFTS: Final = tuple(range(120, -1, -10))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FRACTION: Final = re.compile(r"[.,](\d+)")

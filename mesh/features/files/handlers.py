@@ -10,7 +10,14 @@ from capability.values import Value
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.files.fetch import ensure_local
-from mesh.features.files.retention import FAILED_FACTOR, KEEP, KEEP_S_MIN, is_live, keep_s
+from mesh.features.files.retention import (
+    FAILED_FACTOR,
+    KEEP,
+    KEEP_S_DEFAULT,
+    KEEP_S_MIN,
+    chosen_keep_s,
+    is_live,
+)
 from mesh.features.files.save import local_path, save_file
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import FileView, file_view, find_files
@@ -53,6 +60,8 @@ class Retention(TypedDict):
     path: str
     keep_s: int
     keep_failed_s: int
+    #: Whether a person has set the period. Otherwise it applies only to the mesh's own files.
+    is_set: bool
 
 
 async def list_(context: Context, args: FileListArgs) -> list[FileView]:
@@ -141,10 +150,12 @@ async def keep(context: Context, args: FileKeepArgs) -> Retention:
                 hint="to remove a file at once, use `mesh file delete`",
             )
         await context.submit([SetRegister(subtree, NS_PLAIN, KEEP, seconds)])
-    period_s = keep_s(node, subtree)
+    chosen_s = chosen_keep_s(node, subtree)
+    period_s = chosen_s or KEEP_S_DEFAULT
     return {
         "id": id_text(subtree),
         "path": path_of(node.replica, subtree),
         "keep_s": period_s,
         "keep_failed_s": period_s * FAILED_FACTOR,
+        "is_set": chosen_s is not None,
     }

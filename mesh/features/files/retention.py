@@ -1,8 +1,9 @@
 """
 File retention. Expiry is derived on read, so each node drops bytes without writing anything.
 
-A file expires some time after its task has ended. It does not expire while it is pinned, or while
-its task or a task that depends on it is open.
+An attached file stays as long as its task, unless a person has set a period. The mesh's own files,
+such as logs, always have a period. It starts when the task has ended. A file does not expire while
+it is pinned, or while its task or a task that depends on it is open.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from mesh.engine.hello import is_member
 from mesh.node import pruned_files
 from mesh.node.node import Node
 from mesh.replica.transient import is_ephemeral
-from mesh.worknode.files import FileRecord
+from mesh.worknode.files import INTERNAL_ROLES, FileRecord
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.reading import register
@@ -24,6 +25,7 @@ from mesh.worknode.reading import register
 #: The register, on any item, that sets the retention period of its subtree in seconds.
 KEEP: Final = "_files_keep"
 DAY_S: Final = 86_400
+#: The period of the mesh's own files, where none is set.
 KEEP_S_DEFAULT: Final = 30 * DAY_S
 #: The shortest period: it leaves time to reopen a task, and tolerates a wrong clock.
 KEEP_S_MIN: Final = DAY_S
@@ -32,8 +34,8 @@ FAILED_FACTOR: Final = 3
 _FAILED: Final = frozenset({"failed", "expired"})
 
 
-def keep_s(node: Node, worknode_id: WorknodeId) -> int:
-    """Return the file retention period in seconds, from the item or its nearest ancestor."""
+def chosen_keep_s(node: Node, worknode_id: WorknodeId) -> int | None:
+    """Return the period in seconds that is set on the item or its nearest ancestor, if any."""
     store = node.replica.store
     ancestor: WorknodeId | None = worknode_id
     seen = set()
@@ -45,19 +47,26 @@ def keep_s(node: Node, worknode_id: WorknodeId) -> int:
         # An archived item keeps the setting of the place where it was created.
         parent = store.parent(ancestor)
         ancestor = store.origins[ancestor].parent if parent == TRASH else parent
-    return KEEP_S_DEFAULT
+    return None
+
+
+def _keep_s(node: Node, record: FileRecord) -> int | None:
+    """Return a file's period in seconds; None if it stays as long as its task."""
+    default_s = KEEP_S_DEFAULT if record.role in INTERNAL_ROLES else None
+    return chosen_keep_s(node, record.owner) or default_s
 
 
 def expires_ms(node: Node, record: FileRecord) -> int | None:
     """
     Return when an attached file expires (Unix ms), or None if it has no expiry time.
 
-    A pinned file has none. Others get one only once they are archived, or their task has ended or
-    failed and no other task still needs it.
+    A file that is pinned or has no period has none. Others get one only once they are archived, or
+    their task has ended or failed and no other task still needs it.
     """
     store = node.replica.store
     backlog = node.tasks
-    if record.is_pinned:
+    keep_s = _keep_s(node, record)
+    if record.is_pinned or keep_s is None:
         return None
     backlog.refresh()
     row = backlog.row(record.owner)
@@ -78,7 +87,7 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
             *(milliseconds(changed_record.updated[0]) for changed_record in changed),
         ]
     )
-    return ended_ms + 1000 * keep_s(node, record.owner) * (FAILED_FACTOR if has_failed else 1)
+    return ended_ms + 1000 * keep_s * (FAILED_FACTOR if has_failed else 1)
 
 
 def is_live(node: Node, record: FileRecord) -> bool:
@@ -88,7 +97,10 @@ def is_live(node: Node, record: FileRecord) -> bool:
     now_ms = node.now().wall_ms
     # The period starts no earlier than the file, so most files need no look at their task's state.
     age_s = (now_ms - record.created_ms) / 1000
-    if age_s < KEEP_S_MIN or age_s < keep_s(node, record.owner):
+    if age_s < KEEP_S_MIN:
+        return True
+    keep_s = _keep_s(node, record)
+    if keep_s is None or age_s < keep_s:
         return True
     expires = expires_ms(node, record)
     return expires is None or expires > now_ms

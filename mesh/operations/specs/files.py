@@ -318,8 +318,9 @@ FAMILY: Final = Family(
             ),
             effect="write",
             help="Show or set how long files are kept after their task has ended.",
-            text="The default is 30 days. Files of failed tasks are kept three times as long.",
-            answer="`id, path, keep_s, keep_failed_s`",
+            text="Without a period, attached files stay as long as their task, and logs, patches "
+            "and bundles for 30 days. Files of failed tasks are kept three times as long.",
+            answer="`id, path, keep_s, keep_failed_s, is_set`",
             needs="WRITE",
             errors=((3, "no such item"), _DENIED),
             may="work",

@@ -33,13 +33,12 @@ def test_a_batch_has_pages_a_filter_a_download_and_a_redrive(driver, node, tmp_p
     with mesh.connect(home=node.home) as m:
         swarm = m.create("Reviews", kind="swarm")
         with Worker(node.home, swarm, label):
+            outcomes(m, [{"id": -1}, *rows], swarm, KEY, by_input=True)
             outcomes(m, rows, swarm, KEY, by_input=True)
-            outcomes(m, rows[1:], swarm, KEY, by_input=True)
         page = Page(driver, call(node, "ui")["url"])
         page.go("list")
         page.click('select[aria-label="Batch"] option', KEY)
         page.one(".pager", "1\N{EN DASH}50 of 60")
-        page.one("main", "Its latest run had 59 inputs")
         page.one('#sidebar [aria-current="page"]', KEY)
         assert page.texts(".segments a") == ["All 60", "Done 58", "Failed 2"]
         assert not page.all("main img")

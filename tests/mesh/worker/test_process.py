@@ -80,7 +80,7 @@ def test_pwd_names_the_folder(tmp_path: Path) -> None:
 
 
 def test_memory_does_not_grow_with_the_output(tmp_path: Path) -> None:
-    run, masked = PlainRun(Command(())), MaskedStream(Masker({}))
+    run, masked = PlainRun(Command(()), is_commentary=True), MaskedStream(Masker({}))
     tracemalloc.start()
     try:
         process = start(

@@ -157,6 +157,19 @@ def test_binary_output_and_a_flood_of_progress_are_harmless(running: Machine) ->
     assert running.ok("stats")["operations"]["progress"]["count"] < 5
 
 
+def test_a_result_that_would_be_cut_fails_its_task_without_a_retry(running: Machine) -> None:
+    long, noisy = (running.ok("create", title)["id"] for title in ("long", "noisy"))
+    script = """
+        echo "$MESH_TASK_TITLE" >> "$MESH_HOME.runs"
+        [ "$MESH_TASK_TITLE" = long ] || { echo short; exec >&2; }
+        seq -f 'row %0990g' 4100
+    """
+    running.run("work", "--until-empty", "--", "sh", "-c", script)
+    assert [running.ok("show", it)["stage"] for it in (long, noisy)] == ["failed", "done"]
+    assert "4,000,000 bytes" in running.run("why", long).stdout
+    assert sorted(Path(f"{running.home}.runs").read_text().split()) == ["long", "noisy"]
+
+
 def test_a_broken_worker_pauses_and_leaves_the_tasks_to_a_healthy_one(running: Machine) -> None:
     for number in range(5):
         running.ok("create", f"job {number}", "--set", "max_retries=0")

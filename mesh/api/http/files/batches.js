@@ -14,7 +14,7 @@ export const toBatch = ({ key, under }) => to({ view: 'batch', under: under.id, 
 export const latestBatches = () => background('batches', 'batch_list') ?? [];
 
 export const earlierInputs = (tasks, size) => size != null && size < tasks
-  && h('p.meta', {}, `These are all ${tasks.toLocaleString()} tasks that the batch has had. Its latest run had ${plural(size, 'input')}.`);
+  && h('p.meta', {}, `These ${tasks.toLocaleString()} tasks include those of the batch's earlier runs. Its latest run had ${plural(size, 'input')}.`);
 
 function outlook({ per_minute: pace, left_s: left, cost_usd: cost, expected_cost_usd: expected }) {
   return [

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import compress
 from typing import Final, TypedDict
+
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from crdt.classes import frozen
@@ -22,10 +25,12 @@ from mesh.worknode.batches import (
     by_input_size,
     cancellation_write,
     cancelled_batches,
+    left_out,
     stored_key,
 )
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.store import Store
 from mesh.worknode.task_state import is_status_change
 from mesh.worknode.view import WorknodeSummary
 
@@ -51,7 +56,7 @@ class CancelledBatch(WorknodeSummary):
 @frozen
 class Contents:
     """
-    Every task that a batch has had, in the order of their creation.
+    The tasks of a batch, in the order of their creation.
 
     Attributes:
         states: The `State` of each task, as the index had it.
@@ -86,16 +91,26 @@ class Contents:
         await node.settled()
         return found
 
+    def of_latest_run(self, store: Store) -> Contents:
+        """Return the batch without the tasks whose inputs its latest `map` no longer had."""
+        gone = left_out(store, self.parent, self.key, self.tasks)
+        is_kept = [task not in gone for task in self.tasks]
+        tasks = list(compress(self.tasks, is_kept))
+        return evolve(self, tasks=tasks, states=bytearray(compress(self.states, is_kept)))
+
     def warn_of_earlier_inputs(self, context: Context) -> None:
+        """Warn if the latest `map` has not recorded which tasks it has left out."""
         if self.size is not None and len(self.tasks) > self.size:
             context.warn(
-                f"this covers all {len(self.tasks):,} tasks that the batch has had, although its "
-                f"latest run had {self.size:,} inputs"
+                f"this covers {len(self.tasks):,} tasks, although the batch's latest run had "
+                f"{self.size:,} inputs; to leave out the others, let that map run to its end"
             )
 
 
-async def find(context: Context, root: WorknodeId, key: str) -> Contents:
-    """Read the one batch with this key below *root*. Cost: O(items), from the index."""
+async def rows_by_parent(
+    context: Context, root: WorknodeId, key: str
+) -> dict[WorknodeId, list[tuple[bytes, WorknodeId, int]]]:
+    """Return the place, id and state of each task with this key. Cost: O(items), from the index."""
     by_parent = defaultdict[WorknodeId, list[tuple[bytes, WorknodeId, int]]](list)
 
     def take(parent: WorknodeId, place: bytes, task: WorknodeId, state: int) -> None:
@@ -105,11 +120,22 @@ async def find(context: Context, root: WorknodeId, key: str) -> Contents:
     await scan(
         index, root, "parent, place, id, state", Where("batch = ?", (stored_key(key),)), take
     )
+    return by_parent
+
+
+async def find(context: Context, root: WorknodeId, key: str) -> Contents:
+    """Read every task that the one batch with this key below *root* has had."""
+    by_parent = await rows_by_parent(context, root, key)
     parent = _only_parent(context, by_parent, key)
     rows = sorted(by_parent[parent])
     tasks = [task for _, task, _ in rows]
     size = latest_size(context.node.replica, parent, key, tasks[-1])
     return Contents(parent, key, tasks, bytearray(state for *_, state in rows), size)
+
+
+async def find_latest_run(context: Context, root: WorknodeId, key: str) -> Contents:
+    batch = await find(context, root, key)
+    return batch.of_latest_run(context.node.replica.store)
 
 
 def _only_parent(context: Context, parents: Collection[WorknodeId], key: str) -> WorknodeId:

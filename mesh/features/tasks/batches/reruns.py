@@ -1,4 +1,8 @@
-"""The start of a `map`: checks its `by_input` against earlier calls, and finds unfinished tasks."""
+"""
+A `map` beside the earlier calls of its batch.
+
+Its start checks `by_input`, and finds unfinished tasks. Its end records the tasks that it left out.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +14,20 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from crdt.classes import define, field
 from mesh.core.bounded import put_newest
 from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.id_alphabet import ID_ALPHABET
 from mesh.core.sessions import read_process
+from mesh.features.tasks.batches.batches import rows_by_parent
 from mesh.observe.processes import is_running
-from mesh.operations.args import ValuesBeginArgs
+from mesh.operations.args import ValuesBeginArgs, ValuesEndArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.batches import batch_of, by_input_writes, is_by_input, stored_key
+from mesh.worknode.batches import (
+    batch_of,
+    by_input_writes,
+    is_by_input,
+    left_out_writes,
+    stored_key,
+)
 from mesh.worknode.compose import shared_key
 from mesh.worknode.names import WorknodeRef, is_archived, reference
 from mesh.worknode.pruned import is_spent
@@ -40,6 +52,8 @@ class Beginning(TypedDict):
 
     under: WorknodeRef
     is_archived: bool
+    #: Whether the batch has had an earlier call.
+    has_begun: bool
     unfinished: list[str]
     others: list[OtherBatch]
 
@@ -69,6 +83,7 @@ async def begin(context: Context, args: ValuesBeginArgs) -> Beginning | None:
     found = Beginning(
         under=reference(context.node.replica, parent),
         is_archived=is_archived(store, parent),
+        has_begun=has_begun,
         unfinished=[],
         others=[],
     )
@@ -89,6 +104,22 @@ async def begin(context: Context, args: ValuesBeginArgs) -> Beginning | None:
         if not awaited.is_awaited(parent, other, besides=args["owner"]):
             found["others"].append({"key": other, "unfinished": count})
     return found
+
+
+async def end(context: Context, args: ValuesEndArgs) -> None:
+    parent = context.subtree(args["under"])
+    key = args["batch"]
+    initials = args["initial"] or ID_ALPHABET
+    members = set(args["tasks"].split())
+    rows = (await rows_by_parent(context, parent, key)).get(parent, [])
+    gone = [task for _, task, _ in rows if id_text(task) not in members]
+    store = context.node.replica.store
+    writes = left_out_writes(store, parent, key, size=args["size"], tasks=gone, initials=initials)
+    # As at its start, a batch also runs without this record.
+    with suppress(Denied, Precondition):
+        async with context.node.one_entry():
+            for write in writes:
+                await context.submit([write])
 
 
 def _check_way(store: Store, parent: WorknodeId, key: str, *, by_input: bool) -> bool:

@@ -60,7 +60,7 @@ class Page(TypedDict):
 
 
 async def page(context: Context, args: BatchPageArgs) -> Page:
-    batch = await batches.find(context, context.subtree(args["under"]), args["batch"])
+    batch = await batches.find_latest_run(context, context.subtree(args["under"]), args["batch"])
     stages = await batch.stages(context)
     listed = [pair for pair in stages if args["stage"] in {None, pair[1]}]
     limit = args["limit"]
@@ -123,7 +123,7 @@ async def export(context: Context, args: ExportArgs) -> tree_export.Export:
         return await tree_export.export(context, args)
     if args["format"] == "md":
         raise UsageError("a batch is a table, not an outline", hint="use --format csv, or jsonl")
-    batch = await batches.find(context, context.subtree(args["node"]), args["batch"])
+    batch = await batches.find_latest_run(context, context.subtree(args["node"]), args["batch"])
     count = len(batch.tasks)
     if not context.has_listener and count > WORKNODES_MAX:
         raise UsageError(

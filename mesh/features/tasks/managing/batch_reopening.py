@@ -35,7 +35,7 @@ async def reopen_batch(
 ) -> ReopenedBatch:
     node = context.node
     slices = TimeSlices(node)
-    batch = await batches.find(context, root, key)
+    batch = await batches.find_latest_run(context, root, key)
     batch.warn_of_earlier_inputs(context)
     # Choose the tasks first. One that a worker finishes meanwhile has had its run.
     tasks = [it for it, stage in await batch.stages(context) if stage in _ENDED]

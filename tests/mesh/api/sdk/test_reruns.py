@@ -1,5 +1,6 @@
 """The second run of a batch: `by_input`, the warnings of `map`, and `reopen`."""
 
+import json
 import re
 import sys
 
@@ -7,7 +8,7 @@ import pytest
 
 import mesh
 from cli.output.query import report
-from mesh.api.sdk import mapping
+from mesh.api.sdk import mapping, reruns
 from mesh.api.sdk.reruns import InputKeys
 from tests.mesh.api.sdk.batch_runs import Worker, begin, outcomes
 
@@ -23,6 +24,12 @@ def small_chunks(monkeypatch):
 def worker(node_home, jobs):
     with Worker(node_home, jobs) as serving:
         yield serving
+
+
+def table(m, jobs):
+    rows = m.ask("batch_page", under=jobs, batch="march")["rows"]
+    assert m.ask("export", node=jobs, batch="march")["count"] == len(rows)
+    return sorted(json.loads(row["input"]) for row in rows)
 
 
 def test_the_keys_of_inputs_never_change():
@@ -49,11 +56,28 @@ def test_only_edited_and_inserted_rows_are_paid_for(m, jobs, worker, shape, capl
 
 
 @pytest.mark.parametrize("shape", [list, iter])
-def test_a_run_that_only_drops_rows_changes_the_latest_size(m, jobs, worker, shape, caplog):
-    for rows in ("abcd", "ab"):
+def test_the_table_has_the_rows_of_the_latest_run(m, jobs, worker, shape, caplog):
+    for rows in ("abcd", "ab", "abXd", "abcd", "aab", "dc"):
         outcomes(m, shape([*rows]), jobs, by_input=True)
-    assert m.ask("export", node=jobs, batch="march")["count"] == len(worker.calls) == 4
-    assert "all 4 tasks that the batch has had, although its latest run had 2" in caplog.text
+        assert table(m, jobs) == sorted(rows)
+    assert sorted(worker.calls) == sorted("abcdXa")
+    assert m.ask("reopen", under=jobs, batch="march")["batch"]["reopened"] == 2
+    assert caplog.text == ""
+
+
+def test_a_large_run_names_its_tasks_in_parts(m, jobs, worker, monkeypatch):
+    monkeypatch.setattr(reruns, "IDS_PER_REQUEST", 2)
+    for rows in ("abcdef", "abcXY"):
+        outcomes(m, [*rows], jobs, by_input=True)
+    assert table(m, jobs) == sorted("abcXY")
+
+
+def test_a_run_that_has_not_ended_hides_none_of_its_rows(m, jobs, worker, caplog):
+    for rows in ("abcd", "a"):
+        outcomes(m, [*rows], jobs, by_input=True)
+    m.ask("values_begin", under=jobs, batch="march", by_input=True, size=3)
+    assert table(m, jobs) == [*"abcd"]
+    assert "covers 4 tasks, although the batch's latest run had 3" in caplog.text
 
 
 @pytest.mark.parametrize("by_input", [False, True])

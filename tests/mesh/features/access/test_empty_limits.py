@@ -16,6 +16,7 @@ USUAL_LIMITS = {"under", "on", "trust", "may", "ttl"}
 NO_LIMIT = {
     "it names where something is created or moved": {
         *("create", "batch", "update", "edit", "decide", "remember", "error_add", "schedule"),
+        "values_end",
         *("values_begin", "import_beads", "import_items", "issue_task", "landing_target_record"),
     },
     "it names what is watched or searched": {

@@ -30,6 +30,7 @@ async def test_an_evicted_file_is_listed_read_pinned_and_expired(tmp_path, monke
     async with mesh_of(tmp_path) as mesh:
         anna, replicator = mesh.anna, sweeper(mesh.anna, monkeypatch)
         task = await anna.new("task")
+        await anna.do("file_keep", node="/", period="30d")
         kept, other = await attach(anna, task, b"kept"), await attach(anna, task, b"other")
         await anna.do("done", node=task)
         await evict(anna, kept, other)

@@ -54,7 +54,7 @@ async def test_nothing_is_removed_while_records_may_be_missing(tmp_path, monkeyp
     async with mesh_of(tmp_path) as mesh:
         ben = await mesh.join("ben")
         orphan, task = await old_orphan(ben), await ben.new("task")
-        expired = blob(ben, await attach(ben, task, b"its pin may be missing"))
+        expired = blob(ben, await attach(ben, task, b"its pin may be missing", role="log"))
         await ben.do("done", node=task)
         await mesh.agree(mesh.anna, ben)
         writer, replicator = ben.node.replica.writer, sweeper(ben, monkeypatch)

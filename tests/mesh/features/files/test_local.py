@@ -114,11 +114,13 @@ async def test_files_expire_only_when_nothing_needs_them(
         await anna.do("file_keep", node=project, period="2d")
         titles = ("done", "pinned", "needed", "open", "failed", "archived")
         tasks = {title: await anna.new(title, under=project) for title in titles}
-        tasks["default"] = await anna.new("default")
+        for title in ("default", "log"):
+            tasks[title] = await anna.new(title)
         await anna.new("dependant", after=[tasks["needed"]])
         for title, task in tasks.items():
-            await attach(anna, task, title.encode(), pin=title == "pinned")
-        for title in ("done", "pinned", "needed", "default"):
+            role = "log" if title == "log" else "file"
+            await attach(anna, task, title.encode(), pin=title == "pinned", role=role)
+        for title in ("done", "pinned", "needed", "default", "log"):
             await anna.do("done", node=tasks[title])
         await anna.do("update", node=tasks["failed"], set={"status": "failed"})
         await anna.do("archive", node=tasks["archived"])
@@ -134,7 +136,11 @@ async def test_files_expire_only_when_nothing_needs_them(
         advance(monkeypatch, anna.node, 4)
         assert await expired() == {"done", "archived", "failed"}
         advance(monkeypatch, anna.node, 24)
-        assert await expired() == {"done", "archived", "failed", "default"}
+        assert await expired() == {"done", "archived", "failed", "log"}
+        advance(monkeypatch, anna.node, 300)
+        assert await expired() == {"done", "archived", "failed", "log"}
+        assert not (await anna.do("file_keep", node=tasks["default"]))["is_set"]
+        assert (await anna.do("file_keep", node=tasks["done"]))["is_set"]
 
 
 async def test_artifacts_saves_the_files_of_a_task_and_its_dependencies(tmp_path: Path) -> None:
