@@ -104,7 +104,7 @@ def setup(
     if budget is not None and not unattended:
         raise UsageError(
             "--budget needs --unattended",
-            hint="add it; or, to keep approvals: mesh budget set PROJECT --cost USD --hard",
+            hint="add it; or, to keep approvals: mesh budget set PROJECT --cost USD",
         )
     if left_out:
         return _list_omissions(

@@ -94,6 +94,11 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
             metavar=metavar if argument.required else f"[{metavar}]",
             nargs=-1 if argument.takes_all else 1,
         )
+    elif argument.default is True:
+        (option,) = argument.options
+        yield _Option(
+            [f"{option}/--no-{option[2:]}", argument.name], default=None, help=argument.help
+        )
     else:
         yield _Option(
             [*argument.options, argument.name],

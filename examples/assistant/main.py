@@ -20,7 +20,7 @@ with mesh.join(ticket, **options) if ticket else mesh.init(**options) as m:
     handlers = [converse, refund]
     if not ticket:  # the founder, which is also the keeper
         m.set_tenants(app.swarm(m), running=2)
-        m.set_budget(app.swarm(m), cost=5, per="30d", hard=True, each_tenant=True)
+        m.set_budget(app.swarm(m), cost=5, per="30d", each_tenant=True)
         handlers.append(erase)
     # Outside the main thread, uvicorn leaves SIGTERM to the worker.
     server = uvicorn.Server(uvicorn.Config(web, host, port, access_log=False))

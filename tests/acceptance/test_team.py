@@ -121,7 +121,7 @@ def team(network: Networks, tmp_path: Path) -> Iterator[Team]:
         team.decide("plan", "add", "--phase", "build: src/**, shared", "--no-delete")
         team.decide("gate", "add", "simple", "--complexity", "5")
         team.decide("gate", "add", "review", "--review", "Look for unfinished work")
-        team.decide("budget", "set", "/", "--runs", "40")
+        team.decide("budget", "set", "/", "--runs", "40", "--no-hard")
         wait_linked(hosts)
         serve = ("daemon", f"--base-path={tmp_path}", "--export-all", "--enable=receive-pack")
         listen = f"--listen={anna.address}"

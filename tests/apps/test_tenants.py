@@ -105,7 +105,7 @@ def test_only_the_apps_budget_holds_an_exempt_task_and_on_failure(shop):
 
     refund.submit_many(m, [3, 4], tenant="acme")
     shop.sleep(30)
-    assert len(calls) == 3
+    assert calls[3:] == ["refund 3"]
     assert not m.show(held)["attempts"]
 
 

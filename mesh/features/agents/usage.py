@@ -150,7 +150,7 @@ class Reported:
 
     @property
     def charged_micros(self) -> int:
-        """The cost that counts for a hard budget."""
+        """The cost that counts for a budget."""
         return (self.cost_micros or 0) if self.estimate_micros is None else self.estimate_micros
 
     #: Whether paid credits served after a subscription's allowance.

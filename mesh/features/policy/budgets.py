@@ -38,6 +38,7 @@ from mesh.features.policy.spending import (
     Spending,
     budget_of,
     hard_budgets,
+    has_budget,
     is_hard,
     spending_on,
     tenant_budget_of,
@@ -56,6 +57,7 @@ from mesh.operations.args import (
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.operations.periods import warn_if_meant_as_months
+from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.policy import USD_MAX
 from mesh.operations.timeslice import TimeSlices
 from mesh.operations.token_scope import is_within
@@ -107,7 +109,7 @@ class BudgetView(TypedDict):
     state: Literal["ok", "warning", "exhausted"]
     #: Present on the budget that a swarm gives each tenant. Such a view shows no usage.
     each_tenant: NotRequired[bool]
-    #: The cost with estimates and running totals, which only a hard budget counts.
+    #: The cost with estimates and running totals, which is what the budget counts.
     estimated_cost_usd: NotRequired[float]
     #: Only in `budget show`, and if there are any: the runs that failed and reported nothing.
     failed_without_usage: NotRequired[Unreported]
@@ -138,8 +140,14 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     swarm = swarm_of(store, subtree)
     inherited = None if swarm is None else tenant_budget_of(store, swarm)
     period_s = _PERIODS_S["day"] if inherited is None else inherited.period_s
-    has_mark, kept, named = _edit(context, budget_of(store, subtree), args, period_s)
-    if has_mark:
+    if inherited is not None and inherited.is_hard and not args["hard"]:
+        raise Precondition(
+            f"the swarm of {short_id(context.node.replica, subtree)} gives each tenant a hard "
+            "budget, so a tenant's own budget is hard too",
+            hint="omit --no-hard, or set the swarm's budget with --each-tenant --no-hard",
+        )
+    kept, named = _edit(context, budget_of(store, subtree), args, period_s)
+    if args["hard"]:
         writes = budget_registers.edit_writes(store, subtree, kept, named)
         writes += budget_registers.per_task_writes(store, subtree, _micros(args["per_task"]))
     else:
@@ -154,33 +162,49 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
 
 def _edit(
     context: Context, before: Budget | None, args: BudgetSetArgs, default_period_s: int | None
-) -> tuple[bool, Settings, Settings]:
-    """Return whether the new budget is hard, the settings that it keeps, and those it names."""
-    is_hard = args["hard"] or (before is not None and before.is_hard)
-    if args["per_task"] is not None and not is_hard:
-        raise UsageError("--per-task stops runs, so it needs a hard budget", hint="add --hard")
-    base = before if before and is_hard else Budget(default_period_s)
+) -> tuple[Settings, Settings]:
+    """Return the settings that the new budget keeps, and those that it names."""
+    base = before or Budget(default_period_s)
+    if not args["hard"]:
+        _check_ordinary(context, base, args)
     limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
     if not limits and not base.limits:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     warn_if_meant_as_months(context, args["per"] or "")
     kept = {PERIOD: base.period_s, **dict.fromkeys(UNITS), **base.limits}
     named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
-    return is_hard, kept, named
+    return kept, named
+
+
+def _check_ordinary(context: Context, before: Budget, args: BudgetSetArgs) -> None:
+    """Raise if the caller may not replace *before* by a budget that stops no run."""
+    per_task = before.per_task_micros if args["per_task"] is None else args["per_task"]
+    if per_task:
+        raise UsageError(
+            "--per-task stops runs, so it needs a hard budget",
+            hint="omit --no-hard, or remove that limit with --per-task 0",
+        )
+    # A browser may set a budget, but not remove it. The guard on writes checks all other callers.
+    token = context.token
+    if before.is_hard and token is not None and not token.allows(OPERATIONS["budget_remove"], {}):
+        raise Denied(
+            "this token may not remove a budget, so it cannot make a hard one ordinary",
+            hint="run on a member's machine: mesh budget set ITEM --no-hard",
+        )
 
 
 async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetArgs) -> BudgetView:
     require_tenants(context, swarm)
     store = context.node.replica.store
     before = tenant_budget_of(store, swarm)
-    is_hard, kept, named = _edit(context, before, args, _PERIODS_S["day"])
+    kept, named = _edit(context, before, args, _PERIODS_S["day"])
     if (per_task := _micros(args["per_task"])) is None:
         per_task = before.per_task_micros if before else 0
-    wanted = TenantSettings({**kept, **named}, is_hard, per_task)
+    wanted = TenantSettings({**kept, **named}, args["hard"], per_task)
     # A program states its budget at each start, so write only a change.
     if wanted != budget_registers.tenant_settings_of(store, swarm):
         await context.submit([budget_registers.tenant_write(swarm, wanted)])
-    budget = evolve(Budget.of(wanted.settings), is_hard=is_hard, per_task_micros=per_task)
+    budget = evolve(Budget.of(wanted.settings), is_hard=wanted.is_hard, per_task_micros=per_task)
     return _view_for_tenants(context, swarm, budget)
 
 
@@ -327,13 +351,13 @@ def _view(context: Context, spending: Spending) -> BudgetView:
         "of": reference(context.node.replica, spending.subtree),
         "period_s": budget.period_s,
         "limits": _amounts(budget.limits),
-        "used": _amounts(used.by_unit(is_hard=False)),
+        "used": _amounts({**used.by_unit(), "cost_micros": used.cost_micros}),
         "unpriced_runs": spending.unpriced_runs,
         "percent": _percent(spending),
         "state": "exhausted" if taken >= 1 else "warning" if taken >= WARNING_SHARE else "ok",
     }
     if budget.is_hard or used.estimated_micros:
-        view["estimated_cost_usd"] = used.by_unit(is_hard=True)["cost_micros"] / MICROS_PER_USD
+        view["estimated_cost_usd"] = used.by_unit()["cost_micros"] / MICROS_PER_USD
     if budget.is_hard:
         view["hard"] = True
         view["out_of_reach"] = [share_view(context, budget, share) for share in spending.shares]
@@ -459,7 +483,7 @@ def _fixed_budget(context: Context, task_id: WorknodeId) -> WorknodeId | None:
 async def usage_report(
     context: Context, task_id: WorknodeId, args: UsageRecordArgs | WorkerMeterArgs
 ) -> tuple[int, dict[str, object]]:
-    """Return the caller's attempt and its report, which has an estimate below a hard budget."""
+    """Return the caller's attempt and its report, which has an estimate below a budget."""
     attempt = _own_attempt(context, task_id, args["attempt"])
     report: dict[str, object] = {
         "input_tokens": args["input_tokens"],
@@ -482,7 +506,7 @@ async def usage_report(
     free = reading.usage if reading and reading.usage.is_only_free else None
     if free and not args["spent"] and args["model"] in {None, free.model}:
         report["cost_micros"] = report["cost_micros"] or 0
-    if is_hard(node.replica.store, task_id):
+    if has_budget(node.replica.store, task_id):
         known = totals.logged(node, task_id, node.node_key, attempt)
         given.merge({**report, "model": args["model"] or known.model})
         estimate = await estimate_micros(given, args["priced_tokens"], args["spent"])

@@ -135,7 +135,7 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
     if not budget.period_s or spending.share < 1 or spending.shares or 0 in budget.limits.values():
         return None
     period_ms = 1_000 * budget.period_s
-    used = spending.used.by_unit(is_hard=True)
+    used = spending.used.by_unit()
     # A run dates from its last report, which these have yet to make.
     running = {it.task for it in unlogged(node)}
     indexed = (
@@ -146,7 +146,7 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
     pruned = PrunedSpending.of(node).charges(spending.subtree, now_ms - period_ms)
     with suppress(IndexReset):
         for charge in merge(indexed, pruned):
-            for unit, amount in charge.amounts.by_unit(is_hard=True).items():
+            for unit, amount in charge.amounts.by_unit().items():
                 used[unit] -= amount
             if all(used[unit] < limit for unit, limit in budget.limits.items()):
                 return charge.at_ms + period_ms

@@ -58,8 +58,9 @@ class Amounts(NamedTuple):
     estimated_micros: int = 0
     estimated_runs: int = 0
 
-    def by_unit(self, *, is_hard: bool) -> dict[str, int]:
-        cost_micros = self.cost_micros + (self.estimated_micros if is_hard else 0)
+    def by_unit(self) -> dict[str, int]:
+        """Return what counts against each limit of a budget, estimates included."""
+        cost_micros = self.cost_micros + self.estimated_micros
         return dict(zip(UNITS, (self.runs, self.tokens, cost_micros), strict=True))
 
     def plus(self, other: Amounts) -> Amounts:

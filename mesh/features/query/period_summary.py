@@ -72,7 +72,7 @@ class Series(TypedDict):
     failures: list[int]
     open: list[int]
     cost_usd: list[float]
-    #: The cost with the estimates for hard budgets, if there are any.
+    #: The cost with the estimates, if there are any.
     estimated_cost_usd: NotRequired[list[float]]
 
 

@@ -64,7 +64,7 @@ async def tenant_rows(
     await refresh_backlog(node, slices)
     swarms = [it for it in node.tasks.with_tenants() if is_within(node.replica.store, it, root)]
     used = used_between(node, since_ms - 1, until_ms) if swarms else {}
-    costs = {item: amounts.by_unit(is_hard=True)["cost_micros"] for item, amounts in used.items()}
+    costs = {item: amounts.by_unit()["cost_micros"] for item, amounts in used.items()}
     rows = []
     for swarm in swarms[:ROWS_MAX]:
         await slices.next()

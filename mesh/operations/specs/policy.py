@@ -363,7 +363,7 @@ _SET: Final = Operation(
     "mesh.features.policy.budgets:set_",
     (
         _ITEM,
-        _cost("Limit the total spending that agents report, in US dollars."),
+        _cost("Limit the total spending, reported or estimated, in US dollars."),
         _count("tokens", "Limit the sum of the language model's input, cached and output tokens."),
         _count("runs", "Limit the number of attempts at tasks."),
         Argument(
@@ -371,23 +371,27 @@ _SET: Final = Operation(
             value="PERIOD",
             help=(
                 "The rolling period that the limits apply to: hour, day, week, month, a "
-                "duration such as 8h, or total. Default: day, or the period that a hard budget has."
+                "duration such as 8h, or total. Default: day, or the period that the budget has."
             ),
         ),
-        Argument("hard", "flag", default=False, help="Also stop running work at the limit."),
+        Argument(
+            "hard",
+            "flag",
+            default=True,
+            help="Stop running work at the limit, which is the default; or only refuse new claims.",
+        ),
         _cost(
-            "Stop a task that has cost this many US dollars, until a person resumes it. It needs "
-            "a hard budget; 0 removes this limit."
+            "Stop a task that has cost this many US dollars, until a person resumes it. 0 removes "
+            "this limit."
         )._replace(name="per_task"),
         _EACH_TENANT,
     ),
     effect="write",
     help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),
-    text="This replaces the item's budget. At 80 % of a limit, nodes raise an alert. At 100 %, "
-    "no new claim is accepted, and running attempts finish. Nodes that are cut off from each "
-    "other may each spend the remainder. A hard budget also stops runs, and divides the remainder "
-    "among such nodes. It stays hard, and keeps the limits that you do not name, until it is "
-    "removed.",
+    text="The budget keeps the limits and the period that you do not name. At 80 % of a limit, "
+    "nodes raise an alert. At 100 %, no new claim is accepted, and running work stops. Nodes that "
+    "are cut off from each other divide the remainder. With `--no-hard`, running attempts finish, "
+    "and each such node may spend the whole remainder.",
     answer=_BUDGET,
     needs="PLAN",
     errors=(MISSING, DENIED),

@@ -277,7 +277,8 @@ def test_a_person_is_asked_once_whether_to_work_unattended(running, shop):
 def test_a_script_keeps_approvals_until_it_asks_and_then_keeps_the_limits(running, shop):
     assert (set_up(running, shop)[1]["unattended"], running.ok("budget", "show")) == (False, [])
     assert "--unattended" in running.run("create", "Goal", "--breakdown", cwd=shop).stderr
-    running.ok("budget", "set", "/shop", "--cost", "5", "--tokens", "9", "--per", "week")
+    limits = "--cost", "5", "--tokens", "9", "--per", "week"
+    assert "hard" not in running.ok("budget", "set", "/shop", *limits, "--no-hard")
     assert set_up(running, shop, "--unattended")[1]["unattended"]
     assert budget_of(running) == (True, 604_800, {"runs": 200, "tokens": 9, "cost_usd": 5})
     assert set_up(running, shop, "--unattended", "--budget", "8")[1]["changed"]

@@ -143,7 +143,7 @@ def test_line_comments_outlast_a_reload_and_go_as_one_request(page, running):
 
 
 def test_the_budget_is_set_and_everything_is_stopped(project, page, running):
-    call(running, "budget_set", node=project, tokens=9, per="week")
+    call(running, "budget_set", node=project, tokens=9, per="week", hard=False)
     create(running, "Convert the total", under=project)
     call(running, "claim", node=create(running, "By hand", under=project), session="ada")
     page.click("#limits button", "Budget")

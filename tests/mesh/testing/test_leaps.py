@@ -138,7 +138,7 @@ def timeout_of_a_handler(scene):
 
 @scenario(["a"], calls=4)
 def period_of_a_budget(scene):
-    scene.m.ask("budget_set", node="/Orders", runs=1, per="40s")
+    scene.m.ask("budget_set", node="/Orders", runs=1, per="40s", hard=False)
     scene.order(6)
     scene.serve("a")
     scene.sleep(140)

@@ -227,6 +227,8 @@ class Judge:
         # A handler that swallows `Stopped` is ended by its next call on the task.
         allowed = 2 if worker.is_stubborn else 1
         for stop, kind in self._stops_known(call.input, call.machine).items():
+            if kind in {"budget", "brake"} and len(call.requests) == 1:
+                continue  # For these, a run's first `spend` does not raise.
             self._late.update(((stop, call), (stop, call.program)))
             self._require(self._late[stop, call] <= allowed, STOP, f"{call} ignores the {kind}")
             self._require(

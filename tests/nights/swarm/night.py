@@ -97,7 +97,7 @@ class SwarmNight(World):
                 await host.do("budget_set", node=made["id"], cost=batch.limit, hard=True)
         if self.may_prune:
             # Only a budget still counts the runs of pruned tasks.
-            await host.do("budget_set", node="/", cost=10**6)
+            await host.do("budget_set", node="/", cost=10**6, hard=False)
         await self.network.agreement()
 
     async def _raise_budget(self, batch):

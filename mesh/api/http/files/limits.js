@@ -7,7 +7,7 @@ import { duration, money, plural } from './format.js';
 import { background, perform, route } from './router.js';
 
 const DAY_S = 86_400;
-/** The item whose budget is being edited, and its own budget, if any. */
+/** The item whose budget is being edited. */
 let edited;
 
 export function drawLimits() {
@@ -26,10 +26,10 @@ export const actions = {
   async openBudget(anchor) {
     const item = await call('show', { node: route().under ?? await defaultProject() ?? '/' });
     const budget = (await call('budget_show', { node: item.id })).find(({ of, each_tenant: isEach }) => of.id === item.id && !isEach);
-    edited = { node: item.id, budget };
+    edited = item.id;
     const per = period(budget ? budget.period_s : DAY_S);
     const limit = (text, name, value, step) => h('label', {}, `${text} ${per}`,
-      h('input', { type: 'number', name, value, min: 0, step, required: budget?.hard && value != null, placeholder: 'No limit' }));
+      h('input', { type: 'number', name, value, min: 0, step, required: value != null, placeholder: 'No limit' }));
     openMenu(anchor, `Budget of ${item.title}`, h('form.editor', { 'data-submit': 'setBudget' },
       budget && h('div', {}, `${budget.percent}% used: ${money(budget.estimated_cost_usd ?? budget.used.cost_usd ?? 0)}, ${plural(budget.used.runs, 'run')}`),
       limit('US dollars', 'cost', budget?.limits.cost_usd, 'any'),
@@ -38,10 +38,8 @@ export const actions = {
       h('button.primary', {}, 'Set budget')));
   },
   async setBudget({ cost, runs, hard }) {
-    const { node, budget } = edited;
     const number = ({ value }) => (value === '' ? null : Number(value));
-    const kept = budget && { tokens: budget.limits.tokens, per: budget.period_s ? `${budget.period_s}s` : 'total' };
-    if (await perform('budget_set', { node, cost: number(cost), runs: number(runs), hard: hard.checked, ...kept }, 'Budget set')) closeMenu();
+    if (await perform('budget_set', { node: edited, cost: number(cost), runs: number(runs), hard: hard.checked }, 'Budget set')) closeMenu();
   },
   askToStop: (anchor) => openMenu(anchor, 'Stop everything?', h('div.editor', {},
     h('div', {}, 'Runs and landings stop in every project, on every machine that can be reached. Their work is kept until you resume.'),

@@ -1,7 +1,13 @@
-"""What a hard budget means for one task: whether it may start, and whether others go first."""
+"""
+What a hard budget means for one task: whether it may start, and whether others go first.
+
+A coding task that keeps spending is usually stuck, so all of its runs count against it. A Python
+handler's task may rightly live for months, so only `--per-task` adds up all of its runs.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -10,10 +16,10 @@ from crdt.codec import INT_MAX
 from crdt.hlc import milliseconds
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.agents.usage import counted_runs
+from mesh.features.agents.usage import Run, counted_runs
 from mesh.features.policy.budgets import BudgetView, show
 from mesh.features.policy.gates import review_gates
-from mesh.features.policy.running_totals import unlogged
+from mesh.features.policy.running_totals import Unlogged, unlogged
 from mesh.features.policy.spending import (
     UNITS,
     WARNING_SHARE,
@@ -22,6 +28,7 @@ from mesh.features.policy.spending import (
     is_hard,
     spending_on,
 )
+from mesh.features.tasks.steering.instructions import is_handlers
 from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
@@ -43,6 +50,9 @@ _USED_BEFORE: Final = (NS_PLAIN, "_used_before")
 #: A task is *costly* once it has used this fraction of a limit, or of its machine's budget share. A
 #: costly task lets other tasks go first.
 COSTLY_SHARE: Final = 0.25
+#: A Python task is costly only by what it has used in this time, so it waits no longer for cheaper
+#: work, which in a service never ends. A guess.
+RECENT_MS: Final = 600_000
 #: Near the end of a budget, new work waits this long for an unclaimed review. A guess.
 _REVIEWER_MS: Final = 600_000
 #: The stages of a task that starts or goes on as soon as its budget allows.
@@ -63,6 +73,30 @@ def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
     return [spending for spending in budgets if spending.budget.is_hard]
 
 
+def _unlogged_by(node: Node, task: WorknodeId) -> list[Unlogged]:
+    return [it for it in unlogged(node) if it.task == task]
+
+
+def _sum_of(runs: Sequence[Run], more: Sequence[Unlogged]) -> dict[str, int]:
+    tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
+    cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
+    # Count only ended runs, so that a run is not interrupted because its own start reached the
+    # limit. An interrupted run is left out if it has used tokens. Without tokens it counts, since
+    # the limits on reruns do not apply to these interruptions.
+    ended = sum(
+        run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
+    )
+    return dict(zip(UNITS, (ended, tokens, cost), strict=True))
+
+
+def _used_recently(node: Node, task: WorknodeId, period_s: int | None) -> dict[str, int]:
+    """Return what a task's runs have used in the last `RECENT_MS`, or in a shorter period."""
+    span_ms = RECENT_MS if period_s is None else min(RECENT_MS, 1_000 * period_s)
+    since_ms = node.now().wall_ms - span_ms
+    runs = [run for run in counted_runs(node.replica, task) if run.at_ms > since_ms]
+    return _sum_of(runs, _unlogged_by(node, task))
+
+
 def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     """Return what a task's own runs have used, in any period, since a person last allowed it."""
     store = node.replica.store
@@ -72,16 +106,7 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     runs = [run for run in counted_runs(node.replica, task) if run.claim.hlc > since]
     # A review is not among the counted runs until its usage is first logged.
     has_run = any(it.hlc > since for it in store.task_state(task).claims.values())
-    more = [it for it in unlogged(node) if it.task == task] if has_run else []
-    tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
-    cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
-    # Count only ended runs, so that a run is not interrupted because its own start reached the
-    # limit. An interrupted run is left out if it has used tokens. Without tokens it counts, since
-    # the limits on reruns do not apply to these interruptions.
-    ended = sum(
-        run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
-    )
-    used = dict(zip(UNITS, (ended, tokens, cost), strict=True))
+    used = _sum_of(runs, _unlogged_by(node, task) if has_run else [])
     before: object = None
     if since > allowed_hlc and (latest := latest_part(store, task)).number:
         before = _used_by(node, latest.id)
@@ -116,19 +141,28 @@ def _is_in_tenant(node: Node, task: WorknodeId) -> bool:
     return node.tasks.tenant_of(task) is not None
 
 
+def _is_handlers(node: Node, task: WorknodeId) -> bool:
+    """Whether a Python handler runs *task*. Only a handler's restart makes a part."""
+    store = node.replica.store
+    claims = store.task_state(task).claims.values()
+    is_part = part_of(store, task) is not None
+    return is_part or any(is_handlers(node.replica, claim) for claim in claims)
+
+
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
     """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
     task = current_part(node.replica.store, task)
     is_in_tenant = _is_in_tenant(node, task)
     budgets = hard_spending(node, task) if _has_run(node, task) else []
-    if is_in_tenant:
+    may_use_all = bool(budgets) and (is_in_tenant or _is_handlers(node, task))
+    if may_use_all:
         budgets = [spending for spending in budgets if spending.budget.per_task_micros]
     used = _used_by(node, task) if budgets else {}
 
     def is_reached(budget: Budget) -> bool:
         if 0 < budget.per_task_micros <= used["cost_micros"]:
             return True
-        return not is_in_tenant and any(
+        return not may_use_all and any(
             0 < most <= used[unit] for unit, most in budget.limits.items()
         )
 
@@ -165,9 +199,12 @@ def costly_for(node: Node, task: WorknodeId) -> list[WorknodeId]:
     """Return the hard budgets of which *task* has used `COSTLY_SHARE`."""
     is_judged = _has_run(node, task) and not _is_in_tenant(node, task)
     budgets = hard_spending(node, task) if is_judged else []
-    used = _used_by(node, task) if budgets else {}
     found = []
     for spending in budgets:
+        if _is_handlers(node, task):
+            used = _used_recently(node, task, spending.budget.period_s)
+        else:
+            used = _used_by(node, task)
         limits = spending.budget.limits
         own = spending.shares[-1].amounts if spending.shares else limits
         if any(used[unit] >= max(1, COSTLY_SHARE * own[unit]) for unit in limits):

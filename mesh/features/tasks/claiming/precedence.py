@@ -2,7 +2,8 @@
 When a worker leaves a ready task alone for now, because starting it would waste money.
 
 A costly task waits for the cheaper work that is under way below its budget. Tasks that wait for
-that work need no rule: once they are ready, workers select them before any costly task.
+that work need no rule: once they are ready, workers select them before any costly task. A Python
+task is costly only for minutes (`hard_budgets.RECENT_MS`), so endless work does not starve it.
 
 An interrupted task waits for the machine that has its agent's conversation.
 

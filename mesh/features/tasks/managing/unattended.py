@@ -38,7 +38,7 @@ async def mode(context: Context, args: ProjectModeArgs) -> ProjectMode:
             short = short_id(context.node.replica, project)
             raise Precondition(
                 f"{short} cannot work unattended without a hard budget",
-                hint=f"set one: mesh budget set {short} --cost USD --hard",
+                hint=f"set one: mesh budget set {short} --cost USD",
             )
         write = SetRegister(project, NS_PLAN, approvals.SETTING, approvals.UNATTENDED)
         await context.submit([write])

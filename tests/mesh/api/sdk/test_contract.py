@@ -62,7 +62,8 @@ async def run_async(folder, task):
             return await task.ask("Which?")
         case (("spend" | "hold"), 1):
             if task.title == "spend":
-                await task.spend(cost=0.6)
+                await task.spend(cost=0.3)
+                await task.spend(cost=0.3)
             await anyio.sleep(HOLD_S)
             note(folder, "unstopped")
     return task.input or "ok"

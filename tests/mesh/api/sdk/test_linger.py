@@ -269,7 +269,7 @@ def test_a_lingering_run_ends_when_its_own_spending_has_used_up_its_tenants_budg
     for number in range(8):
         chats.say(task, f"message {number}")
         if is_own and number == 2:
-            chats.m.set_budget("/Chats/acme", cost=1, per="30d")
+            chats.m.set_budget("/Chats/acme", cost=1, per="30d", hard=hard)
             chats.cluster.sleep(1)
 
     assert len(chats.heard) == 3

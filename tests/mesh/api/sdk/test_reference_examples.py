@@ -132,9 +132,11 @@ def test_a_swallowed_stop_still_ends_the_run(m):
 
 @pytest.mark.parametrize(
     ("budget", "is_hard", "outcome"),
-    [(0.5, True, (1, False)), (1, True, (2, True)), (0.5, False, (2, True))],
+    [(0.5, True, (2, False)), (1.5, True, (3, True)), (0.5, False, (3, True))],
 )
-def test_only_the_last_spend_outlasts_a_hard_budget(m, swarm, budget, is_hard, outcome):
+def test_only_the_first_and_the_last_spend_outlast_a_hard_budget(
+    m, swarm, budget, is_hard, outcome
+):
     model = Service(result="Short")
     m.set_budget(swarm, cost=budget, hard=is_hard)
     task = m.create("Text", under=swarm, input="Long")

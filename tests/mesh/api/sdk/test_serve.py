@@ -267,7 +267,9 @@ def test_mistakes_are_refused_before_any_claim(m, jobs):
     assert stages(m, tasks) == ["ready"]
 
 
-@pytest.mark.parametrize("stop", [lambda task: task.ask("Why?"), lambda task: task.spend(cost=2)])
+@pytest.mark.parametrize(
+    "stop", [lambda task: task.ask("Why?"), lambda task: [task.spend(cost=2) for _ in range(2)]]
+)
 def test_catching_a_stop_does_not_complete_the_task(m, jobs, stop):
     def handler(task):
         with suppress(Exception):

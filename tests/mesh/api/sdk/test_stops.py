@@ -47,6 +47,7 @@ def test_a_stopped_asyncio_run_cleans_up(m, jobs, run, stop, caplog):
     async def handler(task):
         try:
             if stop == "budget":
+                await task.spend(cost=0.1)
                 await task.spend(cost=2)
             elif stop == "brake":
                 await asyncio.to_thread(m.ask, "pause", node=jobs, now=True)
@@ -119,6 +120,7 @@ def test_a_second_stopped_does_not_cut_off_a_clean_up(m, jobs, run, second):
         await task.spend(cost=2)
 
     async def handler(task):
+        await task.spend(cost=0.1)
         first_turn, second_turn = asyncio.Event(), asyncio.Event()
         branches = [asyncio.create_task(call(task, it)) for it in (first_turn, second_turn)]
         first_turn.set()
@@ -294,10 +296,10 @@ def test_async_code_that_ignores_a_stop_pays_for_one_more_call(m, jobs, run):
             with suppress(Exception):
                 await task.spend(cost=1)
 
-    m.set_budget(jobs, cost=1, hard=True)
+    m.set_budget(jobs, cost=2)
     calls, [task] = [], fill(m, jobs, 1)
     run(handler)
-    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (2, 2)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (3, 3)
 
 
 def serve_plain(m, handler, under):
@@ -321,10 +323,10 @@ def test_plain_code_that_ignores_a_stop_pays_for_one_more_call(m, jobs, plain):
             with suppress(Exception):
                 task.spend(cost=1)
 
-    m.set_budget(jobs, cost=1, hard=True)
+    m.set_budget(jobs, cost=2)
     calls, [task] = [], fill(m, jobs, 1)
     plain(m, handler, jobs)
-    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (2, 2)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (3, 3)
 
 
 @PLAIN
@@ -332,14 +334,15 @@ def test_a_retry_by_recursion_is_ended_too(m, jobs, plain):
     def handler(task):
         calls.append(1)
         try:
-            task.spend(cost=1)
+            task.spend(cost=0.5)
+            task.spend(cost=0.5)
         except Exception:  # noqa: BLE001 - as a careless retry does
             handler(task)
 
-    m.set_budget(jobs, cost=1, hard=True)
+    m.set_budget(jobs, cost=1)
     calls, [task] = [], fill(m, jobs, 1)
     plain(m, handler, jobs)
-    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (5, 5)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (5, 3)
 
 
 @PLAIN

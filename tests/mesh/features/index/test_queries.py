@@ -121,7 +121,9 @@ async def check_mesh(member: Member, budgets: list[WorknodeId]) -> None:
         usage = total_usage(run for node in below for run in counted_runs(replica, node))
         used = spending_on(member.node, subtree)[0].used
         cost = round((usage["cost_usd"] or 0) * 1_000_000)
-        assert used == (usage["runs"], usage["tokens"] or 0, cost, usage["unpriced_runs"], 0, 0)
+        unpriced = usage["unpriced_runs"]
+        estimated = round(usage["estimated_cost_usd"] * 1_000_000) - cost if unpriced else 0
+        assert used == (usage["runs"], usage["tokens"] or 0, cost, unpriced, estimated, unpriced)
     results = sum(store.task_state(node).result is not None for node in store.worknodes)
     assert sum(agent["completed"] for agent in (await member.do("stats"))["agents"]) == results
 

@@ -32,7 +32,7 @@ async def test_checks_scrapes_and_notices_index_nothing(tmp_path, monkeypatch, t
         anna = mesh.anna
         mesh.nursery.start_soon(keep_indexed, anna.node)
         project = await anna.new("project", kind="project")
-        await anna.do("budget_set", node=project, runs=100)
+        await anna.do("budget_set", node=project, runs=100, hard=False)
         await anna.do("health")
         await current_index(anna.node)
         for number in range(tasks):

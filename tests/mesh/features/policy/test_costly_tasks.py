@@ -94,7 +94,7 @@ async def test_the_limit_per_task_waits_for_a_person_and_goes_with_its_budget(me
             await job.do("budget_set", node="/Shop", per_task=0)
         await it.a.do("budget_remove", node="/Shop")
         with pytest.raises(NodeError, match="needs a hard budget"):
-            await it.a.do("budget_set", node="/Shop", cost=20, per_task=1)
+            await it.a.do("budget_set", node="/Shop", cost=20, per_task=1, hard=False)
         await it.a.do("budget_set", node="/Shop", cost=20, hard=True)
         assert (await budget(it.a))["per_task_usd"] is None
 

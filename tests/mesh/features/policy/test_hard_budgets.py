@@ -37,7 +37,7 @@ async def test_it_stays_hard_with_the_limits_that_are_not_named_until_it_is_remo
         with pytest.raises(NodeError, match="cannot change a hard budget"):
             await Job(it.a).do("budget_remove", node="/Shop")
         await it.a.do("budget_remove", node="/Shop")
-        view = await it.a.do("budget_set", node="/Shop", tokens=1)
+        view = await it.a.do("budget_set", node="/Shop", tokens=1, hard=False)
         assert "hard" not in view and view["limits"]["runs"] is None
         (job,) = await running(it.a)
         assert await job.spend(99) is None
@@ -317,15 +317,15 @@ async def test_the_last_run_goes_on_until_it_has_reported_nothing_for_too_long(
         assert "no usage" in await job.spend(0)
 
 
-async def test_estimates_count_only_for_hard_budgets_until_the_cost_is_known(mesh, autojump_clock):
+async def test_estimates_count_for_every_budget_until_the_cost_is_known(mesh, autojump_clock):
     async with mesh(tasks=2, cost=100) as it:
-        await it.a.do("budget_set", node="/", cost=1)
+        await it.a.do("budget_set", node="/", cost=80, hard=False)
         known, unknown = await running(it.a, it.a)
         for job, model in ((known, "openai/gpt-4o-2024-08-06"), (unknown, "our-own")):
             await job.do("usage_record", **job.run, output_tokens=10**6, model=model)
         hard, soft = await it.a.do("budget_show", node="/Shop")
         assert (hard["estimated_cost_usd"], hard["used"]["cost_usd"]) == (10 + UNKNOWN_RATES[2], 0)
-        assert (hard["unpriced_runs"], soft["unpriced_runs"], soft["percent"]) == (0, 2, 0)
+        assert (hard["unpriced_runs"], soft["unpriced_runs"], soft["percent"]) == (0, 0, 50)
         await unknown.do("usage_record", **unknown.run, cost=2)
         assert (await budget(it.a))["percent"] == 12
 

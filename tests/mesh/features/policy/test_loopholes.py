@@ -44,7 +44,7 @@ async def test_plan_corrects_a_cost_and_an_unknown_one_warns(tmp_path: Path) -> 
         await ben.do("claim", node=task)
         await ben.do("usage_record", node=task, agent="codex")
         await mesh.agree(anna, ben)
-        assert (await anna.do("budget_set", node="/", cost=10))["unpriced_runs"] == 1
+        assert (await anna.do("budget_set", node="/", cost=10, hard=False))["unpriced_runs"] == 1
         title = (await anna.do("show", node="/"))["title"]
         assert f"({title}) limits money, but some runs report no cost" in anna.context.warnings[-1]
         await ben.do("usage_record", node=task, cost=4200)

@@ -201,7 +201,7 @@ def calls_of_a_search(member):
     ("operation", "limit", "wider"),
     [
         ("budget_rate", {"rate": "1/1h"}, {"rate": "9/1h"}),
-        ("budget_set", {"runs": 1}, {"runs": 9}),
+        ("budget_set", {"runs": 1, "hard": False}, {"runs": 9, "hard": False}),
         ("budget_set", {"runs": 1, "hard": True}, {"runs": 9, "hard": True}),
         ("update", {"set": [["agents_max", 1]]}, {"set": [["agents_max", 9]]}),
     ],

@@ -185,7 +185,8 @@ def test_the_call_that_reaches_a_budget_is_recorded_and_runs_again(m, jobs, plai
 
     def handler(task):
         runs.append(1)
-        task.spend(cost=1)
+        task.spend(cost=0.5)
+        task.spend(cost=0.5)
         return "paid"
 
     runs, task = [], m.create("Call", under=jobs, set={"max_retries": 0})
@@ -236,6 +237,7 @@ def test_async_code_that_catches_a_stop_does_not_complete_its_task(m, jobs, run)
     async def main(session):
         async for task in session.work(under=jobs, until_empty=True):
             async with task:
+                await task.spend(cost=0.1)
                 with suppress(mesh.Stopped):
                     await task.spend(cost=2)
                 task.result = "a fallback"
@@ -251,6 +253,7 @@ def test_async_code_that_swallows_a_stop_is_cancelled(m, jobs, run, kind):
     """A hard budget stops the run, and async code is cancelled within about a second."""
 
     async def handler(task):
+        await task.spend(cost=0.1)
         try:
             await task.spend(cost=2)
         except Exception:  # noqa: BLE001 - as around any call of a model
