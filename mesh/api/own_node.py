@@ -42,6 +42,7 @@ from mesh.observe.limits import raise_open_files_limit
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
+from mesh.storage.replacing import replace_file
 from mesh.transport.routes import Routes
 from mesh.worknode.text import iso
 
@@ -119,7 +120,8 @@ class Founding(Membership):
     The context manager that `init` returns.
 
     Attributes:
-        recovery_code: Set if entering the block has founded the mesh. It is stored nowhere.
+        recovery_code: Set if entering the block has founded the mesh. It is also saved in the
+            home, as `recovery/code`.
     """
 
     def __init__(self, plan: _Plan, session: str) -> None:
@@ -128,6 +130,15 @@ class Founding(Membership):
 
     def _keep(self, recovery_code: str) -> None:
         self.recovery_code = recovery_code
+        # Inside the home it is hidden from sandboxes and from other users, and no backup has it.
+        folder = self._plan.home / "recovery"
+        folder.mkdir(mode=0o700, exist_ok=True)
+        (folder / _GITIGNORE).write_text("*\n")
+        replace_file(folder / "code", f"{recovery_code}\n", mode=0o600, is_durable=True)
+        sys.stderr.write(
+            f"mesh: move {folder / 'code'} off this machine; with that recovery code, another "
+            "member can replace this one\n"
+        )
 
 
 def _stop(thread: NodeThread) -> None:

@@ -23,6 +23,7 @@ The path of a call:
 Callers with limited authority:
 
 - `tokens` stores the hashes of a home's HTTP tokens.
+- `revoked_tokens` records their revocations in the log, where a restored node finds them.
 - `token_scope` decides which operations a token may call, and which items it may touch.
 - `attempt_scope` limits a confined command to reading its project and acting on its own task.
 

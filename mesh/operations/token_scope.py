@@ -21,6 +21,7 @@ from mesh.operations.attempt_scope import (
     confined_arguments,
     has_own_default,
 )
+from mesh.operations.revoked_tokens import is_revoked
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token, Tokens
@@ -73,7 +74,7 @@ def require_valid_token(context: Context) -> None:
     token = context.token
     if token is None or isinstance(token, AttemptToken):
         return
-    if not tokens_of(node).is_valid(token, node.now().wall_ms):
+    if not tokens_of(node).is_valid(token, node.now().wall_ms) or is_revoked(node, token):
         raise Denied(
             f"the token {token.name!r} has expired or been revoked",
             hint="create another: mesh token create",

@@ -39,6 +39,7 @@ class Token:
     session: str
     may: tuple[str, ...]
     created_ms: int
+    #: A revocation negates it, so that a clock that is set back cannot revive the token.
     expires_ms: int
     #: The id of the item to whose subtree it is confined; empty if it is not confined.
     under: str = ""
@@ -47,6 +48,10 @@ class Token:
     def is_browser(self) -> bool:
         """Whether the token was issued to a browser by `mesh ui`, and so acts as the local user."""
         return self.name.startswith((CODE_PREFIX, PAGE_PREFIX))
+
+    @property
+    def is_revoked(self) -> bool:
+        return self.expires_ms < 0
 
     def allows(self, operation: Operation, args: object) -> bool:
         """Return whether the token's permissions cover *operation* with these arguments."""
@@ -129,8 +134,7 @@ class Tokens:
         """Revoke the token *name*, and return its record from before that. Raises NotFound."""
         for token in self.valid(now_ms):
             if token.name == name:
-                # Not `now_ms`: a clock that is set back must not revive it.
-                ended = {token.digest: evolve(token, expires_ms=0)}
+                ended = {token.digest: evolve(token, expires_ms=-token.expires_ms)}
                 self._write(list((self._all() | ended).values()))
                 return token
         raise NotFound(f"no token is named {name!r:.80}", hint="list the tokens: mesh token list")

@@ -16,9 +16,9 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from crdt.classes import frozen
-from mesh.core.errors import Denied
+from mesh.core.errors import Denied, Unavailable
 from mesh.core.ui_url import hosts_of
-from mesh.operations.envelope import dump, failure
+from mesh.operations.envelope import dump, failure, status_of
 from mesh.operations.tokens import Token, Tokens
 from mesh.operations.version import JSON_TYPE
 
@@ -45,6 +45,7 @@ class Guard:
     Middleware that authenticates requests before they reach the application.
 
     Attributes:
+        is_revoked: Whether the log has a token's revocation. May raise Unavailable.
         hosts: Returns the currently accepted values of `Host`.
         is_public: Whether a path needs no token, like the web UI's files, which contain no data.
         ui_url: Returns the origin of a proxy, or an empty text. Each call reads a file.
@@ -53,6 +54,7 @@ class Guard:
     app: ASGIApp
     tokens: Tokens
     now_ms: Callable[[], int]
+    is_revoked: Callable[[Token], bool]
     hosts: Callable[[], frozenset[str]]
     is_public: Callable[[str], bool]
     ui_url: Callable[[], str] = str
@@ -107,7 +109,11 @@ class Guard:
         token = (
             self.tokens.find(secret.strip(), self.now_ms()) if scheme.lower() == "bearer" else None
         )
-        if token is None:
+        try:
+            is_valid = token is not None and not self.is_revoked(token)
+        except Unavailable as error:
+            return Response(dump(failure(error)), status_of(error), media_type=JSON_TYPE)
+        if not is_valid:
             response = _error_response(
                 401,
                 "the token is not valid" if secret else "a token is needed",

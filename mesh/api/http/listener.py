@@ -16,6 +16,7 @@ from mesh.core.effects import Log
 from mesh.core.inputs import Address
 from mesh.core.ui_url import UiUrl
 from mesh.node.node import Node
+from mesh.operations.revoked_tokens import is_revoked
 from mesh.operations.tokens import Tokens
 from mesh.transport import tcp
 from mesh.transport.tcp import AddressInUse
@@ -76,6 +77,7 @@ class TcpForwarder:
             app,
             Tokens.of(node.home.path),
             now_ms=lambda: node.now().wall_ms,
+            is_revoked=lambda token: is_revoked(node, token),
             hosts=self._hosts,
             ui_url=lambda: node.services.get(UiUrl).current(),
             is_public=lambda path: (

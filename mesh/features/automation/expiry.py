@@ -3,7 +3,7 @@ Clean-up after revoked and expired permissions.
 
 An agent whose token or grant has ended can neither finish nor release its tasks, and its node keeps
 sending heartbeats for it. So this service releases those claims. It also pauses the triggers of an
-ended token, since other nodes know nothing of this node's tokens.
+ended token, since other nodes know nothing of this node's tokens, and records its revocation.
 """
 
 from __future__ import annotations
@@ -21,14 +21,16 @@ from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied
 from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.access.rights import grant_end_ms, has_lost_permission
+from mesh.features.agents.registry import agent_writes
 from mesh.features.automation.ownership import was_set_with
 from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
+from mesh.operations.revoked_tokens import revocation_writes, revoked_among
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
-from mesh.operations.tokens import Token
+from mesh.operations.tokens import CODE_PREFIX, Token
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import STATUS
@@ -102,6 +104,8 @@ async def clean_up(node: Node) -> None:
     await node.settled()
     tokens = tokens_of(node)
     now_ms = node.now().wall_ms
+    for restored in revoked_among(node, tokens.valid(now_ms)):
+        tokens.revoke(restored.name, now_ms)
     valid = tokens.valid(now_ms)
     ended = tokens.ended(now_ms)
     ending = node.services.get(_GrantEnds).ended(node, now_ms + _NOTICE_MS)
@@ -112,7 +116,17 @@ async def clean_up(node: Node) -> None:
     for token in ended:
         if not token.is_browser:
             await _pause_triggers(node, token)
+        await _record_revocation(node, token)
         tokens.forget(token)
+
+
+async def _record_revocation(node: Node, token: Token) -> None:
+    # Each sign-in revokes a code, which would have lasted only minutes.
+    if not token.is_revoked or token.name.startswith(CODE_PREFIX) or revoked_among(node, [token]):
+        return
+    profile = agent_writes(node.replica, "", "", node_name=node.name, region="")
+    with suppress(Denied):
+        await node.submit([*profile, *revocation_writes(node, token)])
 
 
 def _claimed_with(node: Node, tokens: list[Token]) -> list[WorknodeId]:

@@ -79,7 +79,7 @@ _REVOKE: Final = Operation(
         (3, "no such member, agent or ticket"),
         (4, "the name is ambiguous"),
         (5, "there is nothing to revoke, or --recovery-code finds no other member connected"),
-        (6, "this node may not revoke it"),
+        (6, "this node may not revoke it, or the member stays by a grant of another"),
     ),
 )
 

@@ -103,6 +103,8 @@ class Recovery:
     has_no_peers: bool = False
     #: Only a home that was restored from a backup has an original.
     original: OriginalWatch | None = None
+    #: When the home was restored, if this process has taken part in its recovery; otherwise 0.
+    restored_ms: int = 0
     #: The heads of this node's two logs that each peer has reported since start-up.
     reported_heads: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
     #: Records that are not persisted yet.
@@ -115,9 +117,12 @@ class Recovery:
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
         restored = reader.meta(META_RESTORED)
-        original = OriginalWatch.since(int(restored)) if restored and restored.isdigit() else None
+        restored_ms = int(restored) if restored and restored.isdigit() else 0
+        original = OriginalWatch.since(restored_ms) if restored_ms else None
         mode = reader.meta(META_RECOVER) or b""
-        return cls(entry_store, author, mode, set_aside, former, has_no_peers, original)
+        return cls(
+            entry_store, author, mode, set_aside, former, has_no_peers, original, restored_ms
+        )
 
     @property
     def is_active(self) -> bool:

@@ -7,6 +7,7 @@ from typing import Final
 import trio
 
 from capability.ids import WorknodeId
+from mesh.core.errors import Denied
 from mesh.features.access import revocation
 from mesh.features.policy.authorship import texts_of
 from mesh.features.tasks.managing.pause import pause
@@ -33,8 +34,21 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     is_paused = result["done"] and args["pause"]
     for task in tasks if is_paused else ():
         await pause(context, {"now": False, "node": id_text(task)})
+    if result["done"]:
+        _require_removed(result)
     listed = [reference(context.node.replica, task) for task in tasks]
     return {**result, "tasks": listed, "paused": is_paused}
+
+
+def _require_removed(result: revocation.RevokeResult) -> None:
+    """Raise Denied if the named member keeps its access. What was revoked stays revoked."""
+    named = next((it for it in result["staying"] if it["node_id"] == result["node_id"]), None)
+    if named is None:
+        return
+    message = f"{named['name']} is still a member: this node could revoke only some of its grants"
+    if others := [it["name"] for it in result["staying"] if it is not named]:
+        message += f"; of those that it has admitted, these stay too: {', '.join(others)}"
+    raise Denied(message, hint=named["hint"])
 
 
 async def _written_by(context: Context, members: set[bytes]) -> list[WorknodeId]:

@@ -202,6 +202,21 @@ def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path, monkeypatch)
     assert (tmp_path / "hub" / ".gitignore").read_text() == "*\n"
 
 
+def test_init_saves_the_recovery_code_and_says_so_once(tmp_path, capsys):
+    # A folder that exists gets no `.gitignore` of its own.
+    init = partial(mesh.init, home=tmp_path, listen=(), mdns=False)
+    file = tmp_path / "recovery" / "code"
+    with (founding := init()):
+        assert file.read_text().strip() == founding.recovery_code
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert (file.parent / ".gitignore").read_text() == "*\n"
+    file.unlink()
+    with init():
+        assert not file.exists()
+    said = capsys.readouterr().err
+    assert said.count(str(file)) == 1 and founding.recovery_code not in said
+
+
 def test_a_blocking_stream_has_the_events_from_the_start_of_its_block(hub):
     with hub.events(types=["task.completed"]) as events:
         hub.done(hub.create("first"))

@@ -140,11 +140,12 @@ async def test_the_code_revokes_the_founders_grants_and_tickets(tmp_path):
         assert names(recovered["founder_grants"]) == ["carl"]
         assert ticket["id"][:8] in access.recover(recovered)
 
-        result = await ben.do("revoke", who="carl", yes=True)
-        assert names(result["staying"]) == ["carl"]
-        assert "✓" not in access.revoke(result)
-        assert "--recovery-code -" in access.revoke(result)
-        with pytest.raises(Denied) as refusal:
+        assert names((await ben.do("revoke", who="carl", dry_run=True))["staying"]) == ["carl"]
+        with pytest.raises(Denied, match="carl is still a member") as refusal:
+            await ben.do("revoke", who="carl", yes=True)
+        assert "--recovery-code -" in refusal.value.hint
+        # The first call has ended every grant that it could.
+        with pytest.raises(Denied, match="may not revoke") as refusal:
             await ben.do("revoke", who="carl", yes=True)
         assert "--recovery-code" in refusal.value.hint
         await mesh.agree(ben, dora)
@@ -240,7 +241,8 @@ async def test_a_pruned_mesh_keeps_approvals_alerts_and_the_power_of_the_code(tm
         await agree(anna, ben, carl)
         await mesh.close("anna")
         await ben.do("recover", code=code, alone=True, yes=True)
-        await ben.do("revoke", who="carl", yes=True)
+        with pytest.raises(Denied, match="still a member"):
+            await ben.do("revoke", who="carl", yes=True)
         await prune(ben.node, await add_tasks(ben.node, 1, done=True))
         assert [alert.split()[0] for alert in await still_members(ben)] == ["carl"]
         assert await outcome(ben, task, approver=True) == "yes"

@@ -8,7 +8,7 @@ record of who has invited whom, and judges by who receives a new item.
 from __future__ import annotations
 
 import re
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from random import Random
 
 import pytest
@@ -97,7 +97,10 @@ class History:
                 return
             has_code = actor == self.leader != "anna" and self.random.random() < 0.5
             code = self.code if has_code else None
-            result = await member.do("revoke", who=who, recovery_code=code, yes=True)
+            result = await member.do("revoke", who=who, recovery_code=code, dry_run=True)
+            stays = who in names(result["staying"])
+            with pytest.raises(Denied, match="is still a member") if stays else nullcontext():
+                result = await member.do("revoke", who=who, recovery_code=code, yes=True)
             self.remove(who)
             self.named.update(names(result["staying"]))
             assert not any(has_access(self.keys[it], at=member) for it in names(result["out"]))
