@@ -53,14 +53,20 @@ class AgentRun:
     label: str
 
     @classmethod
-    async def begin(cls, agent: str, prompt: object, *given: object) -> Self:
-        """*given* is what else may say which item the run is for: `deps` and earlier messages."""
-        tag = await async_task().step(BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(*given))
+    async def begin(cls, agent: str, prompt: object, deps: object, messages: object = None) -> Self:
+        """*deps* and the earlier *messages* may also say which item the run is for."""
+        tag = await async_task().step(
+            BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(deps, messages)
+        )
         return cls(f"{agent} {tag}")
 
     @classmethod
-    def begin_blocking(cls, agent: str, prompt: object, *given: object) -> Self:
-        tag = current_task().step(BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(*given))
+    def begin_blocking(
+        cls, agent: str, prompt: object, deps: object, messages: object = None
+    ) -> Self:
+        tag = current_task().step(
+            BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(deps, messages)
+        )
         return cls(f"{agent} {tag}")
 
     async def step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:

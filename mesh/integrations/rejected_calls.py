@@ -4,7 +4,7 @@ The check before a resumed agent's next request.
 A framework validates a tool call before it reaches the call's step. A resumed run may reject a call
 that an earlier run has completed, for example because the tool has gained a parameter. The model
 would then be told that the call has failed, and would request the same effect again. So with
-`replay=True` the task fails before the model is asked.
+strict replay the task fails before the model is asked.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ def rehearsals(
     limit: int | None = None,
     timeout: Duration = 60,
     virtual: bool = False,
-    renew_retries: bool = False,
+    renew_retries: bool = True,
     tenant: str | None = None,
 ) -> Iterator[Rehearsal]:
     """
@@ -102,7 +102,7 @@ def rehearsals(
 
     The points are before each step, before each restart and before the result. A `once` step is
     also stopped during its call, and the questions about that call get true answers. The handler is
-    served with `replay=True`, and really calls its steps' functions, so give it fake providers.
+    served with the defaults of `serve`, and really calls its steps, so give it fake providers.
     Sleeps, timeouts and retries take no time.
 
     Args:
@@ -266,7 +266,7 @@ class Rehearsal:
     async def _play(self, node: NodeThread, session: Session, turns: Turns | None) -> Any:
         script = self._script
         handler = script.handler
-        serve = partial(session.serve, patience=0, replay=True, renew_retries=script.renew_retries)
+        serve = partial(session.serve, patience=0, renew_retries=script.renew_retries)
         task, loop = await self._submit(session, serve)
         for message in script.messages:
             await session.send(task, message)
@@ -301,7 +301,7 @@ class Rehearsal:
         created = await handler.submit(session, script.input, tenant=script.tenant)
         # A run that lingers would take real time for each `receive`.
         loop = partial(handler.app.serve, session, patience=0, linger=0, jobs=_WORKERS_JOBS)
-        return await session.show(created), loop
+        return await session.show(created), partial(loop, renew_retries=script.renew_retries)
 
     async def _attend(self, attendant: Attendant, loops: list[partial[Any]]) -> Worknode:
         """Return the finished task. An error is raised without an exception group."""

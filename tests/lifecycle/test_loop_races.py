@@ -11,7 +11,7 @@ from tests.lifecycle.machines import Machine
 
 VALUES = {"number": 1, "text": "1", "spaced": " 1 "}
 ENDS = {
-    **{name: ("done", result_arguments(it, is_strict=True)) for name, it in VALUES.items()},
+    **{name: ("done", result_arguments(it)) for name, it in VALUES.items()},
     "final": ("fail", {"reason": "no", "final": True}),
     "fail": ("fail", {"reason": "no"}),
     "stop": ("worker_abandon", {"stopped": "the brake"}),

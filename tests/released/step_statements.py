@@ -108,7 +108,7 @@ def a_fallback_is_retraced(task):
 
 
 @case(["credit", "refund"], replay=False, is_flagged=True)
-def a_fallback_is_flagged_by_default(task):
+def a_fallback_is_flagged_without_replay(task):
     crediting(task)
 
 
@@ -148,7 +148,7 @@ def other_arguments_fail_the_task(task):
 
 
 @case(["A"], "A", replay=False)
-def other_arguments_get_the_stored_result_by_default(task):
+def other_arguments_get_the_stored_result_without_replay(task):
     paid = task.step("pay", pay, "B" if IS_RESUMED else "A")
     task.confirm("Go on?")
     return paid
@@ -260,7 +260,7 @@ async def a_question_lets_running_steps_finish(task):
 
 @case([], ["yes", "yes"])
 def a_question_in_words_keeps_its_answer(task):
-    return [task.ask("Which?"), task.ask("Which?")]
+    return [task.ask("Which?", again=False), task.ask("Which?", again=False)]
 
 
 @case([], fails="without `await`")
@@ -303,6 +303,11 @@ def main(folder):
                 m.redrive(task)
         for question in m.questions():
             m.answer(question, "yes")
+        serve(m, swarms)
+        # A refused task that the last release has begun waits for a person, whose no fails it.
+        for question in m.questions():
+            if "strict replay" in question["text"]:
+                m.answer(question, "no")
         serve(m, swarms)
         print(json.dumps({title: outcome(m, task) for title, task in tasks.items()}))
 

@@ -489,3 +489,21 @@ def test_steps_that_were_stored_without_replay_are_not_repeated(m, facts):
         service_agents.plain_agent(effects.append, run=2), under=ids["Letters"], until_empty=True
     )
     assert (effects, m.show(ids["plain steady"]).stage) == (["send"], "done")
+
+
+@pytest.mark.parametrize("release", SINCE_0_11)
+@pytest.mark.parametrize(
+    ("title", "excused"), [("plain caught", ["refund", "send"]), ("plain changing", ["send"])]
+)
+def test_a_task_that_was_begun_without_replay_waits_if_it_is_refused(m, facts, title, excused):
+    task, effects = facts["ids"][title], []
+    handler = service_agents.plain_agent(effects.append, run=2)
+
+    def say_yes_and_serve():
+        m.answer(m.questions(under=task)[0], "yes")
+        m.serve(handler, under=facts["ids"]["Letters"], until_empty=True)
+        return effects, m.show(task).stage
+
+    assert say_yes_and_serve() == ([], "needs_answer")
+    assert "begun without strict replay" in m.questions(under=task)[0]["text"]
+    assert say_yes_and_serve() == (excused, "done")

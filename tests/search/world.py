@@ -59,7 +59,7 @@ class World:
         #: The ids of the scenario's tasks, by their keys.
         self.ids: dict[str, str] = {}
         #: What each host's `serve` is called with.
-        self.serve_options = {"under": SWARM, "jobs": JOBS, "replay": True, "renew_retries": True}
+        self.serve_options = {"under": SWARM, "jobs": JOBS}
         #: The worker of each host's present life.
         self.workers: dict[str, Worker] = {}
         #: The hosts whose workers know the instruction `patch`.

@@ -18,7 +18,7 @@ GRACE_S = 5
 
 
 async def serve(session: Any, worker: Worker) -> None:
-    loop = partial(session.serve, jobs=JOBS, replay=True, grace=GRACE_S)
+    loop = partial(session.serve, jobs=JOBS, grace=GRACE_S)
     await asyncio.gather(
         loop(worker.handle, under=ASYNC), loop(worker.handle_in_thread, under=THREADS)
     )

@@ -65,6 +65,7 @@ Steps:
 - `replay` has the rules by which a later run knows a call again.
 - `step_errors` stores and rebuilds a step's error, and `step_responses` its HTTP response.
   `classes` finds a class by its stored name.
+- `step_holds` asks a person about a refused task that was begun without strict replay.
 - `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
 - `step_waits` has `task.sleep` and `task.receive`, and `step_restarts` has `task.restart`.
   `doorbell` wakes a `receive` at a message, and `lingering` lets it keep its run.

@@ -5,7 +5,7 @@ Both are stored as comments with a `type`. An answer names the open questions th
 had, and applies only to those. One that 0.5.0 or earlier has stored names none, and applies to all
 unanswered questions before it.
 
-A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `again` or a timeout.
+A *step question* belongs to one call of `task.confirm`, or of `task.ask` unless `again=False`.
 It records that call's key and its line's anchor, so no other call can use its answer. If its line
 is given up, it is *withdrawn* by a comment in the form of an answer to several questions at once.
 For a step question, that counts as none.

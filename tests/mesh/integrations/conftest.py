@@ -23,6 +23,6 @@ def framework(request):
     return FRAMEWORKS[request.param]
 
 
-@pytest.fixture(params=[False, True], ids=["default", "replay"])
+@pytest.fixture(params=[False, True], ids=["lenient", "strict"])
 def desk(request, m, model, caplog):  # noqa: F811 - a fixture
     return Desk(m, model, caplog, replay=request.param)

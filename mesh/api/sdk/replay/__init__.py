@@ -12,7 +12,7 @@ Matching a call:
 - `digests` tells whether two calls are for the same thing, and `contents` does so for large values.
 - `branches` tells whether two concurrent calls could swap places.
 - `checks` decides what happens if calls could get each other's results.
-- `coverage` decides what happens if a run with `replay=True` departs from the stored steps.
+- `coverage` decides what happens if a run departs from the stored steps.
 
 Answering it:
 

@@ -5,16 +5,16 @@ A step that raises has used up its number. If a later run called the step again 
 the handler would take another path, and could get stored results that belong to other items. So
 once the handler has caught the error and gone on, the line gets a note of the error:
 
-- The error is *kept* with `replay=True`, or if the handler has repeated the very same call. Later
-  runs then get the error again.
-- Otherwise later runs call the step. If the step then succeeds, the note has the task flagged.
+- The error is *kept*: later runs get it again.
+- With `replay=False`, it is kept only if the handler has repeated the very same call. Otherwise
+  later runs call the step. If the step then succeeds, the note has the task flagged.
 
 A note is stored only together with the next step or question. So an error that ends the run usually
 leaves no note, and a retry calls the failed step again. But a step in a `finally` stores the note
 while the error propagates. Such an error is *forgotten* at the run's end: a newer note says that it
 is not kept.
 
-With `replay=True`, the note is also stored *in advance*, when the handler begins a fallback for the
+A kept error's note is also stored *in advance*, when the handler begins a fallback for the
 failed step. Otherwise, if the run died in the fallback, the next run would call the failed step
 again, and both steps could take effect. If the run fails before it has stored a later step, that
 error is forgotten as well.
@@ -107,7 +107,7 @@ class Catches:
             failed.is_repeated = True
             if failed.note is not None and not failed.note["is_kept"]:
                 self._pending[call.parent].append(failed)
-        if self._checks.policy.replay and call.handled is None:
+        if self._checks.is_strict and call.handled is None:
             self._refuse_after_caught_end(call)
 
     def _check_follower(self, call: Scope, stored: Follower) -> None:
@@ -145,7 +145,7 @@ class Catches:
         if any(isinstance(it, Stopped | Unsupported) for it in members(error)):
             return
         if len(self._raised) >= ERRORS_MAX:
-            if self._checks.policy.replay and self._checks.refusal is None:
+            if self._checks.is_strict and self._checks.refusal is None:
                 reason = f"its steps have raised over {ERRORS_MAX:,} errors; split it into tasks"
                 self._checks.refusal = Fail(reason)
             return
@@ -164,7 +164,7 @@ class Catches:
         note = self._line.errors.get(call.key)
         if note is None or note["next"] in self._reached:
             return
-        has_checked_followers = self._checks.policy.replay and "followers" in note
+        has_checked_followers = self._checks.is_strict and "followers" in note
         if not has_checked_followers:
             self._checks.note_recovered(call)
 
@@ -192,7 +192,7 @@ class Catches:
 
     def notes_in_advance(self, call: Scope) -> list[Record]:
         """Return the notes that must be stored before *call* may have an effect."""
-        if not self._checks.policy.replay:
+        if not self._checks.is_strict:
             return []
         earlier = [
             failed
@@ -213,7 +213,7 @@ class Catches:
 
     def _new_note(self, failed: _Raised, next_call: Scope) -> ErrorNote:
         error = failed.error
-        is_kept = (self._checks.policy.replay or failed.is_repeated) and not failed.is_meant_to_end
+        is_kept = (self._checks.is_strict or failed.is_repeated) and not failed.is_meant_to_end
         is_cancellation = not isinstance(error, Exception | SystemExit)
         text = "cancelled" if is_cancellation else f"{type(error).__name__}: {message_of(error)}"
         note = ErrorNote(

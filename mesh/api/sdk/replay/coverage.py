@@ -1,5 +1,5 @@
 """
-With `replay=True`: whether a run calls all the steps that earlier runs have stored.
+Whether a run calls all the steps that earlier runs have stored.
 
 A handler can take another path even if each of its calls is identified correctly. For example,
 stored steps return at once, so a time limit no longer expires; or a rebuilt error lacks an
@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from mesh.api.sdk.replay.checks import Checks
-from mesh.api.sdk.replay.line import Line
+from mesh.api.sdk.replay.line import ErrorNote, Line
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.core.step_keys import RUN_KEY, is_beginning, step_key_of
 
@@ -62,11 +62,13 @@ class Coverage:
 
     def check_new_call(self, call: Scope) -> None:
         """Refuse a call that is about to be computed in place of a stored one."""
-        if not self._checks.policy.replay:
+        if not self._checks.is_strict:
             return
         earlier_error = self._line.errors.get(call.key)
         if earlier_error is None:
             self._check_reaction(call)
+        elif self._line.was_begun_leniently and _was_passed_over(earlier_error):
+            self._checks.refuse_unstored_error(call)
         elif earlier_error["arguments"] == call.arguments:
             return  # The call that has raised is tried again.
         if not self._called.issuperset(self._by_arguments.get(call.arguments, ())):
@@ -89,7 +91,7 @@ class Coverage:
 
     def missed_in(self, scope: Scope) -> list[str]:
         """Return the names of the steps stored inside *scope* that this run has not called."""
-        if not self._checks.policy.replay:
+        if not self._checks.is_strict:
             return []
         members = self._line.members.get(scope.key or RUN_KEY, {})
         return [name for key, name in members.items() if self._is_missed(key)]
@@ -105,3 +107,8 @@ class Coverage:
         unfinished = step_key_of(key)
         inner = self._line.members.get(unfinished, {})
         return unfinished not in self._called and any(map(self._is_missed, inner))
+
+
+def _was_passed_over(note: ErrorNote) -> bool:
+    """Whether a run has gone on after this error, which it has neither kept nor ended with."""
+    return not note["is_kept"] and "followers" not in note

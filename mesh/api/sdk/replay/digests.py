@@ -106,13 +106,26 @@ class Fingerprint:
     portable_digest: str = field(default="", eq=False)
     portable_functions: str = field(default="", eq=False)
 
+    def continues(self, earlier: Fingerprint) -> bool:
+        """Whether this call goes on with the conversation of *earlier*, which fixes their order."""
+        messages = self._messages()
+        if not (earlier_messages := earlier._messages()):
+            return bool(messages)
+        return earlier_messages[-1] in messages[:-1]
+
+    def _messages(self) -> list[object]:
+        return next((it.messages for it in self.objects if isinstance(it, Uncompared)), [])
+
 
 class Uncompared:
     """An argument that may say which item a call is for, but may also differ between runs."""
 
-    def __init__(self, *values: object) -> None:
+    def __init__(self, context: object, messages: object = None) -> None:
         reader = _Reader()
-        self.identity = (_digest([reader.read_surroundings(values)]), *reader.identities())
+        text = reader.read_surroundings((context, messages))
+        self.identity = (_digest([text]), *reader.identities())
+        #: The conversation that an agent's run is given.
+        self.messages: list[object] = list(messages) if isinstance(messages, list) else []
         self._objects = reader.objects
 
 

@@ -1,5 +1,5 @@
 """
-When a waiting task has got over its setbacks, so that `renew_retries=True` resets their counts.
+When a waiting task has got over its setbacks, so that their counts are reset.
 
 A *setback* is a failed attempt, an interruption, a crash or a takeover. Each kind has a limit over
 the task's life, so a task that lives for months would reach a limit by unrelated setbacks.
@@ -12,29 +12,18 @@ never fail.
 from __future__ import annotations
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN, OP_RESULT
+from capability.ops import OP_RESULT
 from mesh.core import step_keys
 from mesh.features.tasks.outcomes.reruns import interruption_stamps, requeued_hlc
 from mesh.replica.replica import Replica
-from mesh.worknode.bookkeeping import SUSPENSION
-from mesh.worknode.reading import register
-from mesh.worknode.steps import Line, continued_line
-from mesh.worknode.task_state import FREE, TAKEN_OVER, is_ok
+from mesh.worknode.steps import Line
+from mesh.worknode.task_state import TAKEN_OVER, is_ok
 
 
 def has_recovered(replica: Replica, task: WorknodeId, line: Line) -> bool:
     """Whether the task has setbacks that still count, and *line* has advanced since the last."""
     setbacks = _setback_stamps(replica, task)
     return bool(setbacks) and _has_advanced(line, max(setbacks))
-
-
-def has_failed_despite_progress(replica: Replica, task: WorknodeId) -> bool:
-    """Whether a failed task is out of retries that `renew_retries=True` would have renewed."""
-    has_waited = register(replica, task, NS_PLAIN, SUSPENSION) is not None
-    if not has_waited or replica.store.task_state(task).status not in FREE:
-        return False
-    setbacks = _setback_stamps(replica, task)
-    return bool(setbacks) and _has_advanced(continued_line(replica, task, ()), min(setbacks))
 
 
 def _setback_stamps(replica: Replica, task: WorknodeId) -> list[int]:

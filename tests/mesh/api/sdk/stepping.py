@@ -12,7 +12,7 @@ import pytest
 
 import mesh
 
-both_ways = pytest.mark.parametrize("replay", [False, True], ids=["default", "replay"])
+both_ways = pytest.mark.parametrize("replay", [False, True], ids=["lenient", "strict"])
 
 
 @pytest.fixture

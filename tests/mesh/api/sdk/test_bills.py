@@ -156,8 +156,8 @@ def test_what_is_left_out_is_named(m, jobs, caplog, response, words):
     assert "task.spend leaves out" in caplog.text and words in caplog.text
 
 
-@pytest.mark.parametrize("place", ["inside", "after", "member"])
-def test_spending_a_steps_response_warns(m, jobs, caplog, place):
+@pytest.mark.parametrize("place", ["inside", "after", "member", "after a wait"])
+def test_a_steps_response_is_counted_once(m, jobs, place):
     def think(task):
         response = {"model": "gpt-4o", "usage": {"prompt_tokens": 1_000, "completion_tokens": 0}}
         if place == "inside":
@@ -166,8 +166,14 @@ def test_spending_a_steps_response_warns(m, jobs, caplog, place):
 
     def handler(task):
         result = task.step("think", think, task)
+        if place == "after a wait":
+            task.sleep(0.2, name="first")
         if place != "inside":
             task.spend(result.get("response", result))
+        task.sleep(0.2, name="last")
 
-    assert spent_usd(m, jobs, handler) > 0
-    assert ("inside the step's function" in caplog.text) == (place != "inside")
+    task = m.create("Letter", under=jobs)
+    m.serve(handler, under=jobs, until_empty=True)
+    shown = m.show(task)
+    assert (shown.stage, shown["usage"]["input_tokens"]) == ("done", 1_000)
+    assert len(shown["attempts"]) > 1

@@ -119,9 +119,9 @@ def test_questions_that_are_open_together_are_answered_one_by_one(m, ana, task):
     assert (m.result(task), calls) == ([True, False], ["paid"])
 
 
-def test_ask_again_makes_each_call_a_question(m, ana, task):
+def test_each_call_of_ask_is_a_question(m, ana, task):
     def handler(task):
-        return [task.ask("Next?", again=True) for _ in range(2)]
+        return [task.ask("Next?") for _ in range(2)]
 
     for answer in ["one", "two"]:
         serve(m, handler, task)
@@ -130,15 +130,14 @@ def test_ask_again_makes_each_call_a_question(m, ana, task):
     assert m.result(task) == ["one", "two"]
 
 
-def test_a_repeated_ask_warns(m, ana, task, caplog):
+def test_without_again_a_text_has_one_answer(m, ana, task):
     def handler(task):
-        return [task.ask("Next?") for _ in range(2)]
+        return [task.ask("Next?", again=False) for _ in range(2)]
 
     serve(m, handler, task)
     ana.answer(task, "one")
     serve(m, handler, task)
     assert m.result(task) == ["one", "one"]
-    assert "again=True" in caplog.text
 
 
 def test_a_timeout_gives_the_default(m, task):

@@ -273,7 +273,7 @@ def test_only_again_repeats_a_question():
 
 def test_a_text_that_is_asked_in_both_ways_gives_the_latest_answer():
     def interview(task):
-        return task.ask("Which city?"), task.ask("Which city?", again=True)
+        return task.ask("Which city?", again=False), task.ask("Which city?")
 
     answers = iter(["Oslo", "Rome"])
     assert run_through(interview, answer=lambda _: next(answers)) == ["Rome", "Rome"]

@@ -1,4 +1,4 @@
-"""`renew_retries=True`: progress between two setbacks keeps them from adding up."""
+"""Progress between two setbacks keeps them from adding up."""
 
 import time
 from collections import Counter
@@ -57,27 +57,22 @@ def run_to_the_end(waiter, handler, **options):
     return waiter.shown.stage
 
 
-def hint(waiter):
-    return waiter.shown["wait"]["hint"]
-
-
 def test_errors_with_progress_between_them_do_not_add_up(waiter):
     calls = []
-    assert run_to_the_end(waiter, subscription(calls), renew_retries=True) == "done"
+    assert run_to_the_end(waiter, subscription(calls)) == "done"
     assert (calls, waiter.outcome) == ([0, 0, 1, 1, 2, 2, 3, 3], (None, []))
 
 
 def test_a_renewal_does_not_wake_the_task(waiter):
     handler = subscription([])
-    waiter.run(handler, renew_retries=True)
+    waiter.run(handler)
     waiter.wait(minutes=1)
-    waiter.run(handler, renew_retries=True)
+    waiter.run(handler)
     assert (waiter.why, len(waiter.shown["attempts"])) == ("sleeps for 60 minutes", 2)
 
 
-def test_without_the_option_they_add_up_and_the_task_names_it(waiter):
-    assert run_to_the_end(waiter, subscription([])) == "failed"
-    assert "renew_retries=True" in hint(waiter)
+def test_they_add_up_on_request(waiter):
+    assert run_to_the_end(waiter, subscription([]), renew_retries=False) == "failed"
 
 
 def test_a_message_is_progress(waiter):
@@ -91,9 +86,9 @@ def test_a_message_is_progress(waiter):
     for _ in range(3):
         is_down.append(True)
         waiter.send("hello")
-        waiter.run(handler, renew_retries=True)
+        waiter.run(handler)
         waiter.wait(minutes=1)
-        waiter.run(handler, renew_retries=True)
+        waiter.run(handler)
         assert waiter.why == "waits for a message"
 
 
@@ -107,7 +102,7 @@ def test_a_backoff_after_each_failure_is_no_progress(waiter, renews):
 
     calls = []
     assert run_to_the_end(waiter, handler, renew_retries=renews) == "failed"
-    assert (len(calls), "renew_retries" in hint(waiter)) == (2, False)
+    assert len(calls) == 2
 
 
 def test_a_step_that_keeps_failing_fails_the_task(waiter):
@@ -116,8 +111,7 @@ def test_a_step_that_keeps_failing_fails_the_task(waiter):
         await task.sleep("1h")
         await task.step("charge", int, "x")
 
-    assert run_to_the_end(waiter, handler, renew_retries=True) == "failed"
-    assert "renew_retries" not in hint(waiter)
+    assert run_to_the_end(waiter, handler) == "failed"
 
 
 @pytest.mark.parametrize(("sound", "requeues"), [([0, 1, 2], 0), ([0, 2], 1)])
@@ -127,7 +121,7 @@ def test_only_a_setback_leads_to_a_requeue(cluster, m, sound, requeues):
         assert run_to_the_end(waiter, subscription(list(sound), 3), **options) == "done"
         return sum(it.get("value") == "pending" for it in m.ask("history", node=waiter.task.id))
 
-    assert times_pending(renew_retries=True) == times_pending() + requeues
+    assert times_pending() == times_pending(renew_retries=False) + requeues
 
 
 def test_an_invalid_option_is_refused(m):
@@ -136,10 +130,10 @@ def test_an_invalid_option_is_refused(m):
 
 
 @pytest.mark.full
-def test_a_rehearsal_renews_the_retries_only_on_request():
-    next(rehearsals(subscription([], 5), renew_retries=True)).run()
+def test_a_rehearsal_renews_the_retries_as_serve_does():
+    next(rehearsals(subscription([], 5))).run()
     with pytest.raises(RehearsalFailed, match="reset by peer"):
-        next(rehearsals(subscription([], 5))).run()
+        next(rehearsals(subscription([], 5), renew_retries=False)).run()
 
 
 @pytest.mark.full
@@ -180,7 +174,7 @@ def test_a_renewal_across_a_partition_does_not_lift_a_cancellation():
         cluster.partition("a", "b")
         b.cancel(task)
         cluster.sleep(1)
-        cluster.start("a", lambda m: m.serve(subscription(calls), renew_retries=True))
+        cluster.start("a", lambda m: m.serve(subscription(calls)))
         cluster.sleep("2m")
         assert calls == [0, 0]
         cluster.heal()
@@ -196,6 +190,6 @@ def test_an_exclusive_task_is_renewed():
         m.ask("voters_add", who="a")
         swarm = m.create("Payments", kind="swarm", set={"exclusive": "always"})
         task = m.create("Customer", under=swarm, retries=1).id
-        cluster.start("a", lambda m: m.serve(subscription(calls, 3), renew_retries=True))
+        cluster.start("a", lambda m: m.serve(subscription(calls, 3)))
         cluster.sleep("4h", leap=True)
         assert (m.show(task).stage, calls) == ("done", [0, 0, 1, 1, 2, 2])

@@ -1,4 +1,4 @@
-"""Each row of the table of `replay=True`, judged by the calls that a provider has seen."""
+"""Strict replay and `replay=False`, judged by the calls that a provider has seen."""
 
 import asyncio
 import contextvars
@@ -79,16 +79,16 @@ def test_a_repeated_step_gets_its_error_again(m, task, approve, replay, logs):
     assert shown["step_count"] == len(shown["steps"]) == 4 + logs
 
 
-def test_a_fallback_is_retraced_with_replay(m, task, approve, caplog):
-    approve(crediting(provider := Provider("A")), replay=True)
+def test_a_fallback_is_retraced_by_default(m, task, approve, caplog):
+    approve(crediting(provider := Provider("A")))
     assert (provider.ledger(), flags(m, task)) == (["credit A", "refund B"], [])
     assert caplog.text == ""
 
 
-def test_a_fallback_is_warned_of_and_flagged_by_default(m, task, approve, caplog):
-    approve(crediting(provider := Provider("A")))
+def test_a_fallback_is_warned_of_and_flagged_without_replay(m, task, approve, caplog):
+    approve(crediting(provider := Provider("A")), replay=False)
     assert provider.ledger() == ["credit A", "refund A", "refund B"]
-    assert (flags(m, task), caplog.text.count("replay=True")) == (["steps_mixed"], 1)
+    assert (flags(m, task), caplog.text.count("replay=False")) == (["steps_mixed"], 1)
     assert "steps_mixed" in str(m.ask("report", node=task["parent"]))
     assert "step_errors" not in m.show(task)
 
@@ -101,7 +101,7 @@ def test_a_warning_comes_once_for_a_handler(m, jobs, caplog):
 
     provider = Provider(*"AAA")
     tasks = [m.create(title, under=jobs) for title in "abc"]
-    serve(m, handler, jobs)
+    serve(m, handler, jobs, replay=False)
     assert stages(m, tasks) == ["done"] * 3
     assert caplog.text.count("has raised, and the handler has gone on") == 1
 
@@ -273,12 +273,12 @@ def test_a_paid_item_cannot_take_the_number_of_a_failed_one(m, task, later_order
     assert "under another number" in failure(m, task)
 
 
-def test_a_confirmation_that_is_tested_and_then_awaited_works_by_default(m, task, approve):
+def test_a_confirmation_that_is_tested_and_then_awaited_works_without_replay(m, task, approve):
     async def handler(task):
         pending = task.confirm("Refund?")
         return await asyncio.create_task(pending) if pending else None
 
-    approve(handler)
+    approve(handler, replay=False)
     assert m.result(task) is True
 
 

@@ -1,4 +1,4 @@
-"""The warning of an item that is not compared, and the remedies that refusals name."""
+"""The refusal of an item that is not compared, and the remedies that refusals name."""
 
 from contextlib import suppress
 from functools import partial
@@ -11,7 +11,7 @@ from tests.mesh.api.sdk.stepping import approve, failure, serve, task
 
 pytestmark = pytest.mark.integration
 __all__ = ["approve", "task"]
-WARNING = "differ only in an argument that is not compared"
+REFUSAL = "differ only in an argument that is not compared"
 
 
 class Order:
@@ -29,7 +29,7 @@ def refuse(_):
     raise ConnectionError
 
 
-#: Each makes the call of a step for a number, and says whether that deserves the warning.
+#: Each makes the call of a step for a number, and says whether that is refused.
 CALLS = {
     "an object": (lambda _: ("pay", ignore, Order()), True),
     "an object in a dictionary": (lambda _: ("pay", ignore, {"order": Order(), "sum": 3}), True),
@@ -43,32 +43,46 @@ CALLS = {
 
 
 @pytest.mark.parametrize("case", CALLS)
-def test_an_item_that_is_not_compared_is_warned_of_once(m, task, caplog, case):
-    call, is_warned = CALLS[case]
+def test_an_item_that_is_not_compared_is_refused(m, task, caplog, case):
+    call, is_refused = CALLS[case]
 
     def handler(run):
         for number in range(3):
             with suppress(ConnectionError):
                 run.step(*call(number))
 
-    serve(m, handler, task, replay=True)
-    assert (m.show(task).stage, caplog.text.count(WARNING)) == ("done", int(is_warned))
+    serve(m, handler, task)
+    assert (m.show(task).stage == "failed", REFUSAL in caplog.text) == (is_refused, is_refused)
 
 
 @pytest.mark.parametrize(
-    ("prompts", "orders", "is_warned"),
+    ("prompts", "orders", "is_refused"),
     [("aa", "AB", True), ("ab", "AB", False), ("aa", "AA", False)],
 )
-def test_an_agents_deps_are_warned_of_but_not_compared(
-    m, task, approve, caplog, *, prompts, orders, is_warned
+def test_an_agents_deps_alone_do_not_tell_runs_apart(
+    m, task, approve, caplog, *, prompts, orders, is_refused
 ):
     async def handler(run):
         for prompt, order in zip(prompts, orders, strict=True):
             await AgentRun.begin("desk", prompt, {"order": order, "attempt": run.attempt})
         return await run.confirm("Go on?")
 
-    approve(handler, replay=True)
-    assert (m.result(task), WARNING in caplog.text) == (True, is_warned)
+    approve(handler)
+    assert (m.show(task).stage == "failed", REFUSAL in caplog.text) == (is_refused, is_refused)
+
+
+@pytest.mark.parametrize(
+    ("conversations", "stage"),
+    [(["", "ab", "abcd"], "done"), (["ab", "bc", "cd"], "done"), (["ab", "cde"], "failed")],
+    ids=["growing", "sliding", "unrelated"],
+)
+def test_a_prompt_may_repeat_within_one_conversation(m, task, conversations, stage):
+    async def handler(run):
+        for messages in conversations:
+            await AgentRun.begin("desk", "Go on", Order(), list(messages))
+
+    serve(m, handler, task)
+    assert m.show(task).stage == stage
 
 
 @pytest.mark.parametrize("remedy", ["the earlier code", "without replay"])
@@ -83,11 +97,11 @@ def test_a_refusals_first_remedies_repeat_no_payment(m, node_home, task, remedy)
         ana.answer(m.questions(under=task)[0], "yes")
     serve(m, partial(handler, prompt="new"), task, replay=True)
     reason = failure(m, task)
-    assert reason.index("earlier run") < reason.index("without replay") < reason.index("--fresh")
+    assert reason.index("earlier run") < reason.index("replay=False") < reason.index("--fresh")
 
     m.redrive(task)
     if remedy == "the earlier code":
         serve(m, partial(handler, prompt="old"), task, replay=True)
     else:
-        serve(m, partial(handler, prompt="new"), task)
+        serve(m, partial(handler, prompt="new"), task, replay=False)
     assert (m.result(task), paid) == (True, ["old"])

@@ -263,7 +263,7 @@ def test_another_machine_resumes_after_a_death(calls):
 
 def test_the_lines_of_a_partition_are_not_mixed():
     def handler(task):
-        return [task.step(name, str, "new") for name in "abcde"]
+        return [task.step(name, lambda: "new") for name in "abcde"]
 
     with (
         Cluster(["hub", "server", "laptop"], beat_s=0.5) as cluster,
@@ -272,14 +272,14 @@ def test_the_lines_of_a_partition_are_not_mixed():
     ):
         task = laptop.create("Agent")
         first = next(laptop.work())
-        first.step("a", str, "shared")
+        first.step("a", lambda: "shared")
         cluster.converge()
         cluster.partition("laptop")
         for name in "be":
-            first.step(name, str, "laptop")
+            first.step(name, lambda: "laptop")
         second = next(server.work())
         for name in "abcd":
-            second.step(name, str, "server")
+            second.step(name, lambda: "server")
         cluster.heal()
         cluster.converge()
         server.release(second)

@@ -79,14 +79,14 @@ def test_a_field_named_input_and_the_stored_result_are_as_before(m, jobs):
     assert not [name for name in shown.fields if name.startswith("_")]
 
 
-def test_a_block_converts_models_and_warns_of_what_it_can_only_print(m, jobs, caplog):
+def test_a_block_converts_models_and_fails_at_what_it_can_only_print(m, jobs, caplog):
     with m.claim(m.create("x", under=jobs)) as task:
         task.result = [TYPED, Decimal("1.5"), dt.date(2026, 1, 2)]
     assert (m.result(task), caplog.text) == ([AS_JSON, "1.5", "2026-01-02"], "")
     with m.claim(m.create("x", under=jobs)) as task:
         task.result = [range(3)]
-    assert m.result(task) == ["range(0, 3)"]
-    assert "range" in caplog.text
+    with pytest.raises(mesh.TaskFailed, match="range"):
+        m.result(task, timeout_s=0)
 
 
 def test_a_handlers_unusable_result_fails_its_task_without_a_retry(m, jobs):

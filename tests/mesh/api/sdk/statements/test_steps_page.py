@@ -22,25 +22,25 @@ def task(m, jobs):
 def approved(m, home, jobs, task):
     """Serve a handler and say yes, as `m.answer(question["task"], "yes")`; return the result."""
 
-    def run(handler):
+    def run(handler, **options):
         with mesh.connect(home=home, session="ana") as ana:
-            m.serve(handler, under=jobs, until_empty=True)
+            m.serve(handler, under=jobs, until_empty=True, **options)
             while questions := ana.questions(under=jobs):
                 ana.answer(questions[0]["task"], "yes")
-                m.serve(handler, under=jobs, until_empty=True)
+                m.serve(handler, under=jobs, until_empty=True, **options)
         return m.result(task, timeout_s=0)
 
     return run
 
 
-def test_arguments_and_code_are_not_compared(approved):
+def test_without_replay_arguments_and_code_are_not_compared(approved):
     """A new prompt does not break open tasks, and the code between steps may vary."""
 
     def handler(task):
         function = str.upper if task.attempt == 1 else str.lower
         return [task.step("think", function, f"Prompt {task.attempt}"), task.confirm("Go on?")]
 
-    assert approved(handler) == ["PROMPT 1", True]
+    assert approved(handler, replay=False) == ["PROMPT 1", True]
 
 
 def test_a_renamed_step_runs_again(approved):
@@ -53,13 +53,15 @@ def test_a_renamed_step_runs_again(approved):
 def test_the_item_in_the_name_allows_any_order(approved):
     def handler(task):
         urls = "ab" if task.attempt == 1 else "ba"
-        found = {url: task.step(f"summarize {url}", str, url * task.attempt) for url in urls}
+        found = {
+            url: task.step(f"summarize {url}", lambda it=url: it * task.attempt) for url in urls
+        }
         return task.confirm("Go on?") and found
 
     assert approved(handler) == {"a": "a", "b": "b"}
 
 
-def test_a_skipped_step_is_called_again_after_an_approval(approved):
+def test_without_replay_a_skipped_step_is_called_again(approved):
     """A later run calls it again, even if the handler has caught the exception."""
 
     def fetch(page):
@@ -76,7 +78,7 @@ def test_a_skipped_step_is_called_again_after_an_approval(approved):
         return task.confirm("Go on?") and found
 
     calls = []
-    assert (approved(handler), calls) == (["a", "b"], ["a", "b", "a"])
+    assert (approved(handler, replay=False), calls) == (["a", "b"], ["a", "b", "a"])
 
 
 def test_a_failure_that_is_caught_inside_the_step_is_kept(approved):

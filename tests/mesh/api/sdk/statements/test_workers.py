@@ -309,14 +309,16 @@ def test_until_empty_waits_for_a_rate_but_not_for_a_pause(m, jobs, plain):
 
 
 def test_each_text_is_asked_once_and_then_returns_its_answer(m, jobs, plain):
-    """The handler runs again from its start, and an `ask` with the same text returns the answer."""
+    """The handler runs again from its start, and with `again=False` a text keeps its answer."""
     task = m.create("Refund", under=jobs, set={"max_retries": 0})
     for text, answer in [("Refund?", "yes"), ("How much?", "12")]:
-        plain(lambda it: [it.ask("Refund?"), it.ask("How much?"), it.ask("Refund?")])
+        plain(
+            lambda it: [it.ask(text, again=False) for text in ("Refund?", "How much?", "Refund?")]
+        )
         [question] = m.questions(under=jobs)
         assert question["text"] == text
         m.answer(question["task"], answer)
-    plain(lambda it: [it.ask("Refund?"), it.ask("How much?"), it.ask("Refund?")])
+    plain(lambda it: [it.ask(text, again=False) for text in ("Refund?", "How much?", "Refund?")])
     assert m.result(task, timeout_s=0) == ["yes", "12", "yes"]
 
 
