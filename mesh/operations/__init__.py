@@ -31,7 +31,7 @@ For handlers:
 
 - `shorthands` expands options such as `--label` into field changes.
 - `local_time` has the time zone for dates and times that name none.
-- `periods` warns of a period that may be meant as months.
+- `periods` refuses a period that may be meant as months.
 - `timeslice` splits a long computation, so that other calls run in between.
 - `provisional` lets a rule use a safe substitute for a figure that would take long to compute.
 """

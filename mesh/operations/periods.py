@@ -1,15 +1,18 @@
-"""Warns about a period such as `1M`, which means a minute here and a month in other programs."""
+"""Refuses a period such as `1M`, which would be a minute here and is a month in other programs."""
 
 from __future__ import annotations
 
 import re
 from typing import Final
 
-from mesh.operations.context import Context
+from mesh.core.errors import UsageError
 
 _CAPITAL_M: Final = re.compile(r"(?<![A-Za-z])M(?![A-Za-z])")
 
 
-def warn_if_meant_as_months(context: Context, text: str) -> None:
+def refuse_months(text: str) -> None:
     if _CAPITAL_M.search(text):
-        context.warn(f"in {text!r:.40}, M means minutes, not months; for a month, write 30d")
+        raise UsageError(
+            f"in {text!r:.40}, M could mean minutes or months",
+            hint="write 1m for a minute, or 30d for a month",
+        )

@@ -87,17 +87,17 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
         )
 
 
-def step_warning(schedule: str) -> str | None:
-    """Explain a step that exceeds its field, such as `*/90` for minutes. Cron accepts those."""
+def check_steps(schedule: str) -> None:
+    """Refuse a step that exceeds its field, such as `*/90`. A stored one fires as in cron."""
     for text, (unit, size, cycle) in zip(schedule.split()[-5:], _FIELDS, strict=False):
         for term in text.split(","):
             step = term.partition("/")[2]
             if step.isdecimal() and int(step) > size:
-                return (
+                raise UsageError(
                     f"{term!r:.40} matches once {cycle}, not every {int(step)} {unit}, because a "
-                    "step starts again with its field; list the times, or use several schedules"
+                    "step starts again with its field",
+                    hint="list the times, or use several schedules",
                 )
-    return None
 
 
 def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Firing]:
@@ -149,8 +149,8 @@ __all__ = [
     "CATCH_UP_MS",
     "Firing",
     "check_schedule",
+    "check_steps",
     "missed_firings",
     "next_firing",
-    "step_warning",
     "zone_of",
 ]

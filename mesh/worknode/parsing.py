@@ -49,6 +49,8 @@ class ParseContext:
     find: Callable[[str], WorknodeId] = _find_nothing
     #: Receives warnings about input that is accepted but is probably a mistake.
     warn: Callable[[str], None] = lambda _: None
+    #: Whether a misspelt setting is refused. A stored trigger has nobody to correct it.
+    is_strict: bool = False
 
 
 def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:

@@ -17,7 +17,6 @@ Sessions:
 - `blocking` and the generated `blocking_verbs` offer a session without `await`, on an event loop
   from `portals`.
 - `link` is what the other modules need from a session.
-- `zones` warns of a time that the node reads in another zone than the program.
 - `context_managers` has a `contextmanager` that leaves a program's frozen errors as they are.
 - `helpers` runs background tasks, and masks the secrets in a call.
 - `sqlite` implements the task methods on a file, without a node.

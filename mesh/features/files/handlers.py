@@ -32,7 +32,7 @@ from mesh.operations.args import (
     FileUnpinArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.periods import warn_if_meant_as_months
+from mesh.operations.periods import refuse_months
 from mesh.worknode.files import DELETED, PINNED, files_of
 from mesh.worknode.names import path_of
 from mesh.worknode.resolve import resolve
@@ -143,7 +143,7 @@ async def keep(context: Context, args: FileKeepArgs) -> Retention:
     subtree = resolve(node.replica, args["node"])
     if args["period"] is not None:
         seconds = None if args["period"] == "inherit" else parse_duration(args["period"])
-        warn_if_meant_as_months(context, args["period"])
+        refuse_months(args["period"])
         if seconds is not None and seconds < KEEP_S_MIN:
             raise UsageError(
                 f"{args['period']!r:.80} is shorter than the minimum of 1d",

@@ -56,7 +56,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
-from mesh.operations.periods import warn_if_meant_as_months
+from mesh.operations.periods import refuse_months
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.policy import USD_MAX
 from mesh.operations.timeslice import TimeSlices
@@ -170,7 +170,7 @@ def _edit(
     limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
     if not limits and not base.limits:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
-    warn_if_meant_as_months(context, args["per"] or "")
+    refuse_months(args["per"] or "")
     kept = {PERIOD: base.period_s, **dict.fromkeys(UNITS), **base.limits}
     named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
     return kept, named

@@ -14,7 +14,7 @@ from mesh.features.policy.tenants import require_tenants
 from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
-from mesh.operations.periods import warn_if_meant_as_months
+from mesh.operations.periods import refuse_months
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.tenants import TENANT_RATE, tenancy_of
@@ -73,7 +73,7 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     """Set or remove the rate of a subtree, and return the rates that then apply to it."""
     subtree = resolve(context.node.replica, args["node"])
     parsed = parse_rate(args["rate"])
-    warn_if_meant_as_months(context, args["rate"])
+    refuse_months(args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
     if args["each_tenant"]:
         require_tenants(context, subtree)

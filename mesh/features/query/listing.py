@@ -357,6 +357,7 @@ def parse_context(context: Context) -> ParseContext:
         zone=LocalZone(),
         find=partial(resolve, replica),
         warn=context.warn,
+        is_strict=True,
     )
 
 

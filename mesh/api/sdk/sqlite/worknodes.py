@@ -50,7 +50,7 @@ def _parse_context(tx: Transaction) -> ParseContext:
         assert parsed is not None, "ids are written by this module"
         return parsed
 
-    return ParseContext(KindRegistry(), tx.now_ms, LocalZone(), find, log_warning)
+    return ParseContext(KindRegistry(), tx.now_ms, LocalZone(), find, log_warning, is_strict=True)
 
 
 def create(tx: Transaction, args: dict[str, Any]) -> Any:

@@ -1,4 +1,4 @@
-"""Calls that work as they always have, but that may cost more than their author thinks."""
+"""Calls that could cost more than their author thinks."""
 
 import io
 from contextlib import nullcontext
@@ -9,7 +9,7 @@ import pytest
 import mesh
 from cli.app import App
 from cli.client import fresh_redrive
-from mesh.features.tasks.batches import values
+from mesh.api.sdk import documents
 from tests.mesh.api.sdk.batch_runs import Worker, outcomes
 
 pytestmark = pytest.mark.integration
@@ -17,47 +17,65 @@ pytestmark = pytest.mark.integration
 NAIVE = datetime(2020, 1, 1, 12)  # noqa: DTZ001 - the subject of the tests
 
 
-@pytest.mark.parametrize(
-    ("period", "is_warned"), [("1M", True), ("1 M", True), ("1m", False), ("1MIN", False)]
-)
-def test_a_capital_m_is_a_minute_with_a_warning(m, jobs, caplog, period, is_warned):
-    m.set_budget(jobs, cost=100, hard=True, per=period)
+@pytest.mark.parametrize("period", ["1M", "1 M"])
+def test_a_capital_m_is_refused(m, jobs, period):
+    calls = (
+        lambda: m.set_budget(jobs, cost=100, per=period),
+        lambda: m.set_rate(jobs, f"100/{period}"),
+        lambda: m.ask("file_keep", node=jobs, period=f"999{period}"),
+        lambda: m.ask("prune", older_than=period, dry_run=True),
+    )
+    for call in calls:
+        with pytest.raises(mesh.UsageError, match="minutes or months"):
+            call()
+    assert m.ask("budget_show", node=jobs) == []
+
+
+@pytest.mark.parametrize("period", ["1m", "1MIN"])
+def test_other_ways_to_write_a_minute_are_accepted(m, jobs, period):
+    m.set_budget(jobs, cost=100, per=period)
     assert m.ask("budget_show", node=jobs)[0]["period_s"] == 60
-    m.set_rate(jobs, f"100/{period}")
-    assert caplog.text.count("M means minutes") == 2 * is_warned
+
+
+@pytest.mark.parametrize("name", ["max_retires", "Not_Before", "deadline", "blocked_by"])
+def test_a_misspelt_setting_is_refused(m, jobs, name):
+    task = m.create("Payment", under=jobs)
+    calls = (
+        lambda name: m.create("Payment", under=jobs, set={name: 0}),
+        lambda name: m.update(task, set={name: 0}),
+        lambda name: m.ask("schedule", cron="@daily", title="Pay", key="k", set=[[name, 0]]),
+        lambda name: m.ask("trigger_add", type="cron", when="@daily", create="x", set=[[name, 0]]),
+    )
+    for call in calls:
+        with pytest.raises(mesh.UsageError, match="no field"):
+            call(name)
+        call(f"new:{name}")
 
 
 @pytest.fixture
-def node_far_east(monkeypatch):
+def program_far_east(monkeypatch):
     class FarEast(datetime):
         def astimezone(self):
             return datetime.fromisoformat(f"{self.isoformat()}+14:30")
 
-    monkeypatch.setattr(values, "datetime", FarEast)
+    monkeypatch.setattr(documents, "datetime", FarEast)
 
 
-@pytest.mark.usefixtures("node_far_east")
-@pytest.mark.parametrize("call", ["create", "due", "update", "map"])
-def test_a_time_without_a_zone_gets_one_warning_if_the_zones_differ(
-    m, jobs, node_home, caplog, call
-):
-    task = m.create("Aware", under=jobs, set={"not_before": NAIVE.replace(tzinfo=UTC), "x": NAIVE})
-    assert caplog.text == ""
-    calls = {
-        "create": lambda: m.create("Naive", under=jobs, set={"not_before": NAIVE}),
-        "due": lambda: m.create("Naive", under=jobs, due=NAIVE),
-        "update": lambda: m.update(task, set={"not_before": NAIVE}),
-        "map": lambda: outcomes(m, [1], jobs, set={"not_before": NAIVE}),
-    }
+@pytest.mark.usefixtures("program_far_east")
+@pytest.mark.parametrize("time", [NAIVE, NAIVE.isoformat()], ids=["datetime", "text"])
+def test_a_time_without_a_zone_is_in_the_programs_zone(m, jobs, node_home, time):
+    fields = {"not_before": time, "x": time}
     with Worker(node_home, jobs):
-        calls[call]()
-        calls[call]()
-    assert caplog.text.count("read in the node's zone, UTC+14:30") == 1
-
-
-def test_a_time_without_a_zone_gets_no_warning_in_the_same_zone(m, jobs, caplog):
-    m.create("Naive", under=jobs, set={"not_before": NAIVE})
-    assert caplog.text == ""
+        (mapped,) = outcomes(m, [1], jobs, set=fields)
+    created = m.create("Naive", under=jobs, due=time, set=fields)
+    updated = m.create("Later", under=jobs)
+    m.update(updated, set=fields)
+    meant = datetime(2019, 12, 31, 21, 30, tzinfo=UTC)
+    assert datetime.fromisoformat(m.show(created)["fields"]["due"]) == meant
+    for task in (mapped.id, created, updated):
+        stored = m.show(task)["fields"]
+        assert datetime.fromisoformat(stored["not_before"]) == meant
+        assert stored["x"] == NAIVE.isoformat()
 
 
 @pytest.mark.parametrize("is_named", [True, False])

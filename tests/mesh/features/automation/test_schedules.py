@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.triggers.cron import step_warning
+from mesh.core.errors import UsageError
+from mesh.features.automation import schedules, triggers
+from mesh.triggers.cron import check_steps
 from tests.mesh.features.automation.running import DAY_S, HOUR_S
 from tests.mesh.features.automation.scheduled import clock, digest, inputs
 from tests.mesh.features.members import mesh_of
@@ -56,16 +58,27 @@ async def test_a_replaced_schedule_first_fires_what_it_has_missed(tmp_path, cloc
 @pytest.mark.parametrize(
     "cron", ["*/90 * * * *", "0 */36 * * *", "0 0 1,*/45 * *", "5 */61 * * * *", "0 0 * * */14"]
 )
-async def test_a_step_that_exceeds_its_field_gets_a_warning(tmp_path, cron):
+async def test_a_step_that_exceeds_its_field_is_refused(tmp_path, cron):
     async with mesh_of(tmp_path) as mesh:
-        await mesh.anna.do("schedule", **digest(cron=cron))
-        await mesh.anna.do("trigger_add", type="cron", when=cron, create="Poll")
-        assert set(mesh.anna.context.warnings) == {step_warning(cron)}
+        with pytest.raises(UsageError, match="matches once"):
+            await mesh.anna.do("schedule", **digest(cron=cron))
+        with pytest.raises(UsageError, match="matches once"):
+            await mesh.anna.do("trigger_add", type="cron", when=cron, create="Poll")
+
+
+async def test_a_stored_schedule_with_such_mistakes_still_fires(tmp_path, clock, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr(triggers, "check_steps", lambda _: None)
+            earlier_release.setattr(schedules, "check_task_fields", lambda *_: None)
+            await mesh.anna.do("schedule", **digest(cron="0 */36 * * *", set={"max_retires": 0}))
+        clock.ahead_s = DAY_S
+        assert len(await inputs(mesh.anna)) == 1
 
 
 @pytest.mark.parametrize("cron", ["*/60 */24 * */12 *", "*/15 9-17/2 * * 1-5", "@daily"])
-def test_a_step_within_its_field_gets_none(cron):
-    assert step_warning(cron) is None
+def test_a_step_within_its_field_is_accepted(cron):
+    assert check_steps(cron) is None
 
 
 async def test_a_schedule_that_matches_no_date_gets_a_warning(tmp_path):
