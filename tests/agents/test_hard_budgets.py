@@ -61,7 +61,10 @@ def start_workers(stack, sandbox, second, places):
     other = Sandbox(second, model, sandbox.home, sandbox.home.with_name("other"), "")
     environments = [site.environment(agent) for site in (sandbox, other)]
     for site, variables, more in zip(
-        (sandbox, other), environments, (("--sandbox", "--jobs", "2"), ()), strict=True
+        (sandbox, other),
+        environments,
+        (("--sandbox", "--jobs", "2"), ("--no-sandbox",)),
+        strict=True,
     ):
         words = (
             "work",

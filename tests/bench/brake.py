@@ -47,7 +47,9 @@ def run_benchmark() -> Results:
         far.ok("join", near.ok("invite")["ticket"], *LOOPBACK_ONLY)
         path = f"{folder}:{os.environ['PATH']}"
         stack.enter_context(patch.dict(os.environ, PATH=path, HOME=str(folder)))
-        stack.enter_context(running_worker(far, "--jobs", str(JOBS), "--agent", "claude"))
+        stack.enter_context(
+            running_worker(far, "--jobs", str(JOBS), "--no-sandbox", "--agent", "claude")
+        )
         call, delays_s = stack.enter_context(closing(Caller(Home(near.home)))), []
         wait_until(lambda: len([*folder.glob("claude-*")]) == JOBS, within_s=120)
         for runs in range(2 * JOBS, (BRAKES + 2) * JOBS, JOBS):

@@ -44,7 +44,18 @@ def _measure(folder: Path, near: Machine, far: Machine) -> tuple[float, float, l
         for task in tasks:
             call("tell", to=task, text="Be brief")
     idle_ms = _cpu_per_minute_ms(far)
-    words = ("--jobs", str(JOBS), "--agent", "custom", "--", "sh", "-c", AGENT, str(folder))
+    words = (
+        "--jobs",
+        str(JOBS),
+        "--no-sandbox",
+        "--agent",
+        "custom",
+        "--",
+        "sh",
+        "-c",
+        AGENT,
+        str(folder),
+    )
     with running_worker(far, *words):
         wait_until(lambda: len(list(folder.glob("first-*"))) == JOBS, within_s=120, pause_s=0.01)
         busy_ms = _cpu_per_minute_ms(far)

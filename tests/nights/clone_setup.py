@@ -49,7 +49,7 @@ class CloneSetup:
         for word in words:
             if word in {"--land", "--check", "--via", "--agent"}:
                 next(words)
-            else:
+            elif word != "--no-sandbox":
                 kept.append(word)
         return kept
 

@@ -108,7 +108,7 @@ class Options:
             *("--jobs", str(self.jobs)) * (self.jobs > 1),
             *("--stack",) * self.stack,
             *("--until-empty",) * self.until_empty,
-            *("--agent", self.agent) * bool(self.agent),
+            *("--no-sandbox", "--agent", self.agent) * bool(self.agent),
             *("--", "agent") * (self.agent != "codex"),
         ]
 

@@ -50,6 +50,8 @@ class Project:
                 break
             if word == "--agent":
                 next(words)
+            elif word == "--no-sandbox":
+                continue
             elif (setting := _OPTIONS.get(word)) is None:
                 kept.append(word)
             elif setting.kind is Kind.FLAG:

@@ -37,7 +37,7 @@ class Reviews:
 
     def command(self):
         setup = ("--worktree", "--setup", "setup") * self.night.options.setup
-        agent = ("--no-keep-awake", "--agent", "custom", "--", "reviewer")
+        agent = ("--no-keep-awake", "--no-sandbox", "--agent", "custom", "--", "reviewer")
         return ["work", "--checks", *setup, *agent]
 
     async def add_gates(self, host):
