@@ -76,6 +76,12 @@ class PlanViolation(Precondition):
     code = "plan_violation"
 
 
+class NotExclusive(Precondition):
+    """A new task could not be exclusive, in a place where all tasks must be."""
+
+    code = "not_exclusive"
+
+
 class Denied(LocalError):
     """The caller is not authorized: for example, no grant of this node covers the write."""
 

@@ -61,10 +61,64 @@ def test_a_resumed_task_repeats_nothing_however_often_it_is_cancelled(desk):
     assert (set(desk.paid.values()), desk.outcome(task)) == ({1}, ("done", []))
 
 
+WAYS_BACK = {
+    "reopen": lambda m, task: m.reopen(task, reason="By mistake"),
+    "pending": lambda m, task: m.set_status(task, "pending"),
+    "blocked": lambda m, task: [m.set_status(task, it) for it in ("blocked", "pending")],
+}
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("way", WAYS_BACK)
+def test_every_way_back_from_a_cancellation_keeps_the_steps(desk, way, restarts):
+    def handler(task):
+        if restarts and not task.input:
+            desk.step(task, "first part", 1)
+            task.restart(1)
+        return digest(desk, "cancelled")(task)
+
+    task = ended(desk, "cancelled", handler)
+    WAYS_BACK[way](desk.m, task)
+    desk.m.cancel(task)
+    WAYS_BACK[way](desk.m, task)
+    desk.m.send(task, 1)
+    desk.serve(handler)
+    assert (set(desk.paid.values()), desk.outcome(task)) == ({1}, ("done", []))
+
+
+def test_an_update_of_a_cancelled_task_has_only_the_effect_that_it_names(desk):
+    task = ended(desk, "cancelled")
+    with pytest.raises(mesh.UsageError):
+        desk.m.update(task, set={"status": "pending", "priority": "whenever"})
+    assert desk.m.set_status(task, "cancelled").stage == "cancelled"
+    assert desk.m.set_status(task, "blocked").status == "blocked"
+
+
+def test_the_children_of_a_map_keep_their_steps_when_their_swarm_is_reopened(desk):
+    def handler(task):
+        if task.input is None:
+            return task.map("orders", [1], under=orders)
+        return digest(desk, "cancelled")(task)
+
+    orders = desk.m.create("Orders", kind="swarm")
+    desk.create()
+    desk.cluster.start("a", lambda m: m.serve(handler, under="/", jobs=2))
+    desk.cluster.sleep(5)
+    [child] = desk.m.list(under=orders, kind="task")
+    desk.m.cancel(desk.swarm)
+    desk.cluster.sleep(15)
+    assert desk.m.show(child).stage == "cancelled"
+    desk.m.reopen(desk.swarm)
+    desk.cluster.sleep(15)
+    desk.m.send(child, 1)
+    desk.cluster.sleep(15)
+    assert (set(desk.paid.values()), desk.m.show(child).stage) == ({1}, "done")
+
+
 @pytest.mark.parametrize("end", ["done", "cancelled"])
 def test_steps_that_a_reopening_has_discarded_do_not_come_back(desk, end):
     task = ended(desk, end)
-    desk.m.reopen(task)
+    desk.m.reopen(task) if end == "done" else desk.m.redrive(task, fresh=True)
     desk.m.cancel(task)
     desk.m.redrive(task, resume=True)
     desk.serve(digest(desk))

@@ -96,6 +96,11 @@ class History:
         # A call can take effect before it returns.
         return [it for it in calls if since <= it["t"] and it.get("began", it["t"]) <= until]
 
+    def rewinds(self, key: str, *, since: float = -math.inf, until: float = math.inf) -> list[Line]:
+        """Return the calls that have run a task again with its steps, as after a cancellation."""
+        calls = self.decisions(key, "rewind", "reopen", since=since, until=until)
+        return [it for it in calls if it["what"] == "rewind" or it.get("resumes")]
+
     def has_begun_afresh(self, key: str, until: float = math.inf) -> bool:
         """Whether a person has had the task, or the one that has led to it, begin again."""
         return any(self.decisions(it, *FRESH_STARTS, until=until) for it in (key, root_of(key)))

@@ -103,7 +103,9 @@ def reopen(person: Person, key: str, task: str) -> None:
     # For an open task, the call would succeed and change nothing.
     stage = next((it.stage for it in person.session.list(kind="task") if it.id == task), None)
     if stage in ENDED:
-        with person.trying("reopen", key, has_failed=stage == "failed"):
+        with person.trying(
+            "reopen", key, has_failed=stage == "failed", resumes=stage == "cancelled"
+        ):
             person.session.reopen(task)
 
 

@@ -57,12 +57,11 @@ RATED = f"{ASYNC}/rated"
 #: The swarm with a majority of hosts.
 SERVED = f"{ASYNC}/served"
 CRON = f"{ASYNC}/cron"
-#: Tasks of the other types go to a regional swarm. A `keyed` task is ordinary even in the vault.
+#: Tasks of the other types go to a regional swarm.
 PARENT_OF_TYPE = {
     "paid": PAID,
     "rated": RATED,
     "exclusive": VAULT,
-    "keyed": VAULT,
     "served": SERVED,
     "threaded": THREADS,
     "command": COMMANDS,
@@ -216,7 +215,7 @@ class Users:
             # Only a task without a key is exclusive. A repeated call would make a second task.
             host = await self.service.client(dice)
             with suppress(CallFailed):
-                return [(host, await host.call("create", key, under=parent, input=job))]
+                return [(host, await host.call("create", key, under=parent, input=job, retries=3))]
             return []
         copies = 2 if dice.random() < 0.15 else 1
         calls = [

@@ -24,7 +24,7 @@ from mesh.features.imports.items import list_key, unpack
 from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
 from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import ImportResult
-from mesh.features.voting.keyed_tasks import warn_of_import
+from mesh.features.voting.keyed_tasks import refuse_keyed_tasks
 from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownArgs, ImportPlaceArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.imports import CLAUDE_FLOW
@@ -41,6 +41,7 @@ _FOLDER_SUFFIX: Final = " import"
 async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
     """Import an export of the beads issue tracker; if interrupted, it can safely be run again."""
     under = context.subtree(args["under"])
+    refuse_keyed_tasks(context.node.replica, under, "an imported task")
     # Parsing megabytes on the event loop would delay heartbeats.
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues, skipped = await trio.to_thread.run_sync(read_lines, data)
@@ -50,7 +51,6 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
             hint="use an export in JSON lines or a JSON array, such as .beads/issues.jsonl",
         )
     plan = await _plan(context, under, issues, skipped, BEADS)
-    warn_of_import(context, under)
     await _apply(context, plan, len(issues))
     if not data.strip():
         plan.report.warnings.append(Remark(1, "the file is empty"))
@@ -60,12 +60,12 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
 async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
     """Import the items that a client parsed from a file; with `dry_run`, only report changes."""
     under = context.subtree(args["under"])
+    refuse_keyed_tasks(context.node.replica, under, "an imported task")
     source = _source(args["name"])
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues = await trio.to_thread.run_sync(unpack, data)
     issues = await _match(context, issues, worknode_id(under, CLASS_SHARED, source.key))
     plan = await _plan(context, under, issues, [], source)
-    warn_of_import(context, under)
     if args["dry_run"]:
         for _ in plan.preview():
             await trio.lowlevel.checkpoint()

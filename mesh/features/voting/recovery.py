@@ -21,7 +21,12 @@ from mesh.features.agents.claim_views import writer_for
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.handover import hand_over
 from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
-from mesh.features.voting.voters import claim_writes, exclusive_task_writes, voters_write
+from mesh.features.voting.voters import (
+    Exclusivity,
+    claim_writes,
+    exclusive_task_writes,
+    voters_write,
+)
 from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
 from mesh.worknode import stops
@@ -189,9 +194,8 @@ async def _replace(
         nonce=os.urandom(NONCE_BYTES),
     )
     successor = composed.node
-    writes += exclusive_task_writes(
-        composed, remaining, f"successor of {short_id(replica, task)}", has_key=False
-    )
+    why = Exclusivity(f"successor of {short_id(replica, task)}")
+    writes += exclusive_task_writes(composed, remaining, why, has_key=False)
     writes += _copy_fields(context, task, successor)
     writes += stops.copy_pauses(writer_for(context, successor), task)
     writes += _transfer_links(context, task, successor)

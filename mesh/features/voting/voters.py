@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Sequence
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from attrs import evolve
 
@@ -23,21 +23,16 @@ from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reacha
 from mesh.features.voting.void_claims import clearing_writes
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
-from mesh.replica.replica import Replica
 from mesh.worknode.compose import Composed
+from mesh.worknode.exclusive_setting import ALWAYS, AUTO, exclusive_setting
 from mesh.worknode.levels import LevelName, levels_at
-from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.reading import read_fields
+from mesh.worknode.names import short_id
 from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
 from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_text
 from mesh.worknode.voters import FIELD, nearest_voters, voters_at
 
-#: The field that says whether the new tasks below an item are exclusive, and its values.
-SETTING: Final = "exclusive"
-ALWAYS: Final = "always"
-_AUTO: Final = "auto"
-_NEVER: Final = "never"
+_RETRIES: Final = "max_retries"
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or
 #: changes. Estimates: a single dropped link does not justify waiting for a majority.
 CONFLICTS_MIN: Final = 3
@@ -224,9 +219,21 @@ async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
 # -- exclusive tasks ----------------------------------------------------------------------------
 
 
+class Exclusivity(NamedTuple):
+    """
+    Why a task is exclusive.
+
+    Attributes:
+        is_automatic: It only saves duplicate work. Nobody has said that a second run does harm.
+    """
+
+    reason: str
+    is_automatic: bool = False
+
+
 async def why_exclusive(
     context: Context, parent: WorknodeId, *, kind: str, has_key: bool, is_requested: bool
-) -> str | None:
+) -> Exclusivity | None:
     """
     Return why a new task should be exclusive, or None if it should not.
 
@@ -234,23 +241,15 @@ async def why_exclusive(
     the reason that `keyed_tasks` gives.
     """
     if is_requested:
-        return "requested at creation"
+        return Exclusivity("requested at creation")
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
     choice, owner = exclusive_setting(replica, parent)
     if choice == ALWAYS:
-        return f"set for all tasks below {short_id(replica, owner)}"
-    return await _auto_reason(context, parent) if choice == _AUTO else None
-
-
-def exclusive_setting(replica: Replica, parent: WorknodeId) -> tuple[str, WorknodeId]:
-    """Return the field `exclusive` that applies to new tasks of *parent*, and the item with it."""
-    for ancestor in (parent, *ancestors_of(replica.store, parent)):
-        choice = read_fields(replica, ancestor).register(NS_PLAIN, SETTING)
-        if isinstance(choice, str) and choice in {ALWAYS, _AUTO, _NEVER}:
-            return choice, ancestor
-    return _NEVER, replica.store.root
+        return Exclusivity(f"set for all tasks below {short_id(replica, owner)}")
+    reason = await _auto_reason(context, parent) if choice == AUTO else None
+    return None if reason is None else Exclusivity(reason, is_automatic=True)
 
 
 async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
@@ -294,12 +293,12 @@ def is_frequent(conflicts: int, total: int) -> bool:
 
 
 def exclusive_task_writes(
-    composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
+    composed: Composed, keys: tuple[NodeKey, ...], why: Exclusivity, *, has_key: bool
 ) -> list[Write]:
     """
     Adapt the writes that create a task to make it exclusive, with the voters *keys*.
 
-    *why* is stored as the reason.
+    A run that fails may have had its effect, so the task gets no retries unless it names some.
     """
     if has_key:
         # With a key, any member could have created the same task with other voters.
@@ -322,7 +321,10 @@ def exclusive_task_writes(
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
     voters_record = SetRegister(composed.node, NS_SELF, VOTERS[1], group.encode())
-    reason = SetRegister(composed.node, NS_SELF, "exclusive", why)
+    reason = SetRegister(composed.node, NS_SELF, "exclusive", why.reason)
+    names_retries = any(isinstance(it, SetRegister) and it.name == _RETRIES for it in fields)
+    if not (names_retries or why.is_automatic):
+        fields.append(SetRegister(composed.node, NS_PLAIN, _RETRIES, 0))
     return [evolve(create, is_exclusive=True), *fields, voters_record, reason]
 
 

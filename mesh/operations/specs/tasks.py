@@ -717,7 +717,7 @@ _REDRIVE: Final = Operation(
             "flag",
             default=False,
             help="Discard the stored steps and confirmations, so that everything runs again. "
-            "Without ITEM or --batch, this asks first at a shell prompt.",
+            "This needs ITEM or --batch. A task that is named as ITEM may also be cancelled.",
         ),
         Argument("batch", value="KEY", help="Requeue only the tasks of the `map` with this key."),
         Argument(
@@ -943,8 +943,9 @@ _CANCEL: Final = _write(
 _REOPEN: Final = _write(
     "reopen",
     "Reopen a finished, failed or cancelled item.",
-    text="With --revert, the task runs again once the revert has landed, unless you cancel "
-    "it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
+    text="A cancelled task keeps its stored steps, unless its `on_failure` has begun; any other "
+    "starts afresh. With --revert, the task runs again once the revert has landed, unless you "
+    "cancel it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
 )._replace(
     handler="mesh.features.landing.reverts:reopen",
     arguments=(

@@ -149,7 +149,7 @@ def _effects(history: History) -> dict[tuple[str, str], list[Line]]:
 
 @checker
 def exclusive_tasks(history: History) -> Findings:
-    """No fault excuses these. A task with a key has another type, since it is not exclusive."""
+    """No fault excuses these."""
     exclusive = set(filter(history.is_exclusive, history.runs))
     for key in sorted(exclusive):
         for earlier, run in itertools.pairwise(history.runs[key]):

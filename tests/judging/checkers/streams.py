@@ -33,7 +33,7 @@ def exact_streams(history: History) -> Findings:
 def _has_lost_a_yes(history: History, key: str) -> bool:
     """Whether the task was rewound after a yes, which a rewind never keeps."""
     confirmed = (it["t"] for it in history.of(key, "effect") if it.get("question"))
-    return any(history.decisions(key, "rewind", since=t) for t in confirmed)
+    return any(history.rewinds(key, since=t) for t in confirmed)
 
 
 def _allowance(history: History, key: str, reader: str, gaps: int) -> Allowance | None:

@@ -89,6 +89,7 @@ class Exclusive(Feature):
     def prepare(self, task):
         if task.key in self.settings and "is_gated" not in task.facts:
             task.options["under"] = self._swarm
+            task.options["set"]["max_retries"] = 3
             # An exclusive task cannot restart, and no budget stops its run.
             program = [it for it in task.job["program"] if it != ["restart"]]
             task.job |= {"type": "exclusive", "program": program, "is_paid": False}

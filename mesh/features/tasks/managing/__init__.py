@@ -8,6 +8,7 @@ or a revocation also reports the work that it does not stop.
 - `shortcuts` has the commands `close`, `cancel`, `reopen`, `defer`, `unarchive` and `why`.
 - `queue` has the commands `assign`, `handoff`, `redrive` and `wait`. `rewinding` has the options
   `--from` and `--resume` of `redrive`, and `requeueing` requeues one task.
+- `cancelled_tasks` lets a task keep its steps when `reopen` or `update` undoes its cancellation.
 - `dependencies` adds, removes and waives dependencies, and lists what prerequisites have produced.
 - `pause` pauses and resumes a subtree.
 - `brake` reports what `mesh pause --now` stops, what goes on, and which machines may not know.

@@ -22,8 +22,9 @@ from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.batches import batches
-from mesh.features.tasks.batches.mapped_tasks import failed_children, has_progress
+from mesh.features.tasks.batches.mapped_tasks import failed_children
 from mesh.features.tasks.claiming.claims import release
+from mesh.features.tasks.managing import shortcuts
 from mesh.features.tasks.managing.handled_tasks import without_handled
 from mesh.features.tasks.managing.requeueing import has_expired, requeue
 from mesh.features.tasks.managing.rewinding import rewind
@@ -40,6 +41,7 @@ from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import fresh_start_write
+from mesh.worknode.task_state import CANCELLED
 from mesh.worknode.text import instant_value, parse_duration, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -125,9 +127,10 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         tasks = [task_id for task_id in tasks if task_id in unhandled]
     if args["resume"] or args["from_step"] is not None:
         tasks = await rewind(context, tasks, args["from_step"])
+    elif tasks == [root] and context.view(root)["status"] == CANCELLED:
+        # A task that runs again after a cancellation starts afresh, unless its steps are copied.
+        await shortcuts.reopen(context, root, None)
     else:
-        if args["fresh"] and not args["node"] and batch is None and is_chosen is None:
-            _warn_of_lost_steps(context, tasks)
         tasks = await _requeue_all(context, tasks, is_fresh=args["fresh"])
     return [context.response(task_id) for task_id in tasks]
 
@@ -135,7 +138,13 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
 def _check_redrive_options(args: RedriveArgs) -> None:
     if args["fresh"] + args["resume"] + (args["from_step"] is not None) > 1:
         raise UsageError("--fresh, --from and --resume exclude each other", hint="pass one of them")
-    if args["resume"] and not args["node"] and args["batch"] is None:
+    names_tasks = bool(args["node"]) or args["batch"] is not None
+    if args["fresh"] and not (names_tasks or args["worker_version"] or args["error"]):
+        raise UsageError(
+            "--fresh would repeat the stored steps of every failed task of the mesh",
+            hint="name a task, an item above the tasks, or --batch KEY; / means every task",
+        )
+    if args["resume"] and not names_tasks:
         raise UsageError(
             "--resume would continue every cancelled task of the mesh",
             hint="name a task, an item above the tasks, or --batch KEY",
@@ -162,6 +171,8 @@ async def _ended_tasks(
                 f"{short} has not ended, so its steps cannot run again",
                 hint=f"cancel it first: mesh cancel {short}",
             )
+        return [root]
+    if is_one_task and args["fresh"] and context.view(root)["status"] == CANCELLED:
         return [root]
     if args["resume"]:
         return await _cancelled_tasks(context, root, batch)
@@ -219,14 +230,6 @@ async def _requeue_all(
     for task_id in requeued:
         await requeue(context, task_id, is_afresh=is_fresh)
     return requeued
-
-
-def _warn_of_lost_steps(context: Context, tasks: list[WorknodeId]) -> None:
-    if count := sum(has_progress(context.node.replica.store, task) for task in tasks):
-        context.warn(
-            f"no item or batch was named, so every failed task of the mesh starts afresh; tasks "
-            f"that lose their stored steps, and repeat them: {count:,}"
-        )
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:

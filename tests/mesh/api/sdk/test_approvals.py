@@ -140,12 +140,12 @@ def test_the_line_that_has_read_a_yes_is_continued_or_else_flagged(other_side):
         assert (paid, server.result(task)) == (["laptop"], "server" if flags else "laptop")
 
 
-@pytest.mark.parametrize("start", ["reopen", "redrive"])
+@pytest.mark.parametrize("start", ["cancelled", "failed"])
 def test_a_fresh_start_withdraws_the_earlier_question(m, ana, task, start):
     serve(m, sending(sent := [], "old"), task)
-    if start == "reopen":
+    if start == "cancelled":
         m.cancel(task)
-        m.ask("reopen", node=task.id)
+        m.redrive(task, fresh=True)
     else:
         m.set_status(task, "failed")
         m.redrive(task, fresh=True)

@@ -1,14 +1,10 @@
 """Calls that could cost more than their author thinks."""
 
-import io
-from contextlib import nullcontext
 from datetime import UTC, datetime
 
 import pytest
 
 import mesh
-from cli.app import App
-from cli.client import fresh_redrive
 from mesh.api.sdk import documents
 from tests.mesh.api.sdk.batch_runs import Worker, outcomes
 
@@ -78,8 +74,7 @@ def test_a_time_without_a_zone_is_in_the_programs_zone(m, jobs, node_home, time)
         assert stored["x"] == NAIVE.isoformat()
 
 
-@pytest.mark.parametrize("is_named", [True, False])
-def test_a_fresh_redrive_of_everything_says_how_many_tasks_lose_steps(m, jobs, caplog, is_named):
+def test_a_fresh_redrive_must_name_its_tasks(m, jobs):
     def handler(task):
         if task.input:
             task.step("pay", int)
@@ -88,18 +83,6 @@ def test_a_fresh_redrive_of_everything_says_how_many_tasks_lose_steps(m, jobs, c
     for has_step in (True, True, False):
         m.create("Refund", under=jobs, input=has_step)
     m.serve(handler, under=jobs, until_empty=True)
-    assert len(m.ask("redrive", node=jobs if is_named else None, fresh=True)) == 3
-    assert ("and repeat them: 2" in caplog.text) != is_named
-
-
-@pytest.mark.parametrize(
-    ("args", "reply", "goes_on"),
-    [({}, "y", True), ({}, "", False), ({"node": "/"}, "", True), ({"batch": "a"}, "", True)],
-)
-def test_at_a_prompt_a_fresh_redrive_of_everything_needs_a_yes(monkeypatch, args, reply, goes_on):
-    typed = io.StringIO(f"{reply}\n")
-    monkeypatch.setattr(typed, "isatty", lambda: True)
-    monkeypatch.setattr("sys.stdin", typed)
-    monkeypatch.setattr(fresh_redrive, "is_typed_at_prompt", lambda: True)
-    with nullcontext() if goes_on else pytest.raises(mesh.Precondition):
-        fresh_redrive.confirm(App(), args)
+    with pytest.raises(mesh.UsageError, match="every failed task"):
+        m.ask("redrive", fresh=True)
+    assert len(m.ask("redrive", node="/", fresh=True)) == 3

@@ -187,11 +187,11 @@ def test_a_status_that_is_set_by_hand_reaches_the_other_one(m, waiter, edited, o
     await_status(m, ids[other], "cancelled")
 
 
-def test_a_reopened_task_begins_with_its_first_input_and_all_messages(m, waiter):
+def test_a_cancelled_task_begins_afresh_with_its_first_input_and_all_messages(m, waiter):
     restarted(waiter)
     waiter.send(5)
     m.cancel(waiter.task)
-    m.ask("reopen", node=waiter.task.id)
+    m.redrive(waiter.task, fresh=True)
     assert "part" not in waiter.shown
     waiter.send("bye")
     waiter.run(chat)

@@ -79,14 +79,14 @@ def test_a_block_has_steps_too(node_home, m, task, calls, backend):
     assert (calls, m.result(task)) == (["a", "b", "c"], ["a 1", "b 2", "c 3"])
 
 
-@pytest.mark.parametrize("start", ["fresh", "reopen failed", "reopen done", "reopen cancelled"])
+@pytest.mark.parametrize("start", ["fresh", "reopen failed", "reopen done", "fresh cancelled"])
 def test_a_fresh_start_has_no_steps(m, task, calls, start):
     handler = three_steps("plain", calls, [] if start == "reopen done" else ["c"])
     serve(m, handler, task)
-    if start == "reopen cancelled":
+    if start == "fresh cancelled":
         m.redrive(task)
         m.cancel(task)
-    m.redrive(task, fresh=True) if start == "fresh" else m.ask("reopen", node=task.id)
+    m.redrive(task, fresh=True) if start.startswith("fresh") else m.ask("reopen", node=task.id)
     serve(m, handler, task)
     assert m.result(task) == ["a 4", "b 5", "c 6"]
 

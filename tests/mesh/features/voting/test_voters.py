@@ -47,6 +47,7 @@ async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None
                 "node_id"
             ] == holder.node.node_key.hex()
         await holder.do("fail", node=task, reason="the server was down")
+        await holder.do("redrive", node=task)
         await mesh.agree(anna, bert, carl)
         assert await claimed(other, task)
         assert (await other.do("done", node=task))["status"] == "completed"
