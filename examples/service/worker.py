@@ -65,7 +65,7 @@ async def count_reviews(task: mesh.Task) -> dict[str, int]:
 
 async def main() -> None:
     async with mesh.connect() as m:
-        await app.serve(m, jobs=8, grace="25s")
+        await app.serve(m, jobs=8)
 
 
 if __name__ == "__main__":

@@ -39,8 +39,8 @@ from mesh.api.sdk.portals import has_green_threads
 from mesh.api.sdk.signal_actions import Action, own_interrupter
 from mesh.core.limits import SIGNAL_ECHO_S
 
-#: How long a program may take to end if SIGTERM has come while its main thread was in no `serve`.
-#: It counts from the end of the last grace, and equals the usual time limit of a hand-over.
+#: How long other threads may outlive the main one, if SIGTERM has come while that was in no
+#: `serve`. A guess.
 EXIT_S_MAX: Final = 30.0
 _EXIT_CODE: Final = 128 + signal.SIGTERM
 _POLL_S: Final = 0.05
@@ -124,6 +124,8 @@ class Termination:
 
     def _reset(self) -> None:
         self.is_requested = False
+        #: From this time on, an error is no longer taken for an effect of the signal.
+        self._quiet_at_s = math.inf
         #: The main thread's calls of `serve`.
         self._main_serves: set[object] = set()
         #: The grace of each `serve` that may hold tasks, on any thread.
@@ -144,7 +146,13 @@ class Termination:
         """Whether SIGTERM would let a `serve` end first. If not, the program dies at once."""
         return bool(self._main_serves) or self._has_grace
 
+    @property
+    def may_cause_errors(self) -> bool:
+        """Whether the request may just have ended a handler's program, or closed its client."""
+        return self.is_requested and time.monotonic() < self._quiet_at_s
+
     def request(self) -> None:
+        self._quiet_at_s = time.monotonic() + SIGNAL_ECHO_S
         self.is_requested = True
         for wake in [*self._wakers.values()]:
             with suppress(RuntimeError):  # Its event loop has ended.
@@ -263,15 +271,6 @@ class _Termination(Termination):
         self._changing = threading.RLock()
 
     @property
-    def is_handled(self) -> bool:
-        """Whether SIGTERM would begin a grace, or has begun one."""
-        return self.is_requested or self._loan.is_entered
-
-    @property
-    def has_other_handler(self) -> bool:
-        return not self.is_handled and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
-
-    @property
     def _is_echo(self) -> bool:
         return time.monotonic() < self._echo_until_s
 
@@ -286,21 +285,23 @@ class _Termination(Termination):
             self._end_process()
         elif self._main_serves:
             self._request()
+        elif not self._loan.is_entered:
+            # The program's own handler has called this one, so the program may be ending in its own
+            # way. An exit would cut that clean-up short.
+            self._request()
         elif self._has_grace:
             self._request()
             self._is_exit_owed = True
             self._exit_if_owed()  # The last one may have ended just now.
-        elif not self._loan.is_entered:
-            # The program's own handler has called this one. It may rely on this call to end the
-            # process, or may be about to end in its own way.
-            self._request()
-            _call_later(EXIT_S_MAX, self._end_overdue_process)
         else:
             self._end_process()
 
     def _request(self) -> None:
         self._expect_echo()
         self.request()
+        if not self._loan.is_entered:
+            # The program's own handler has run, and may have closed anything.
+            self._quiet_at_s = math.inf
 
     def _expect_echo(self) -> None:
         self._echo_until_s = time.monotonic() + SIGNAL_ECHO_S
@@ -323,7 +324,10 @@ class _Termination(Termination):
         # The system drops a signal with the default action if it is for process 1.
         os._exit(_EXIT_CODE)
 
-    def _end_overdue_process(self) -> None:
+    def _limit_other_threads(self) -> None:
+        while threading.main_thread().is_alive():
+            time.sleep(_POLL_S)
+        time.sleep(EXIT_S_MAX)
         log_warning(
             f"SIGTERM: the program has not exited within {EXIT_S_MAX:g} s, so it is ended now; "
             "have it stop its other threads, and see: mesh help --page signals"
@@ -443,7 +447,7 @@ class _Termination(Termination):
         with self._changing:
             if self._is_exit_owed and not self.is_serving:
                 # After SystemExit, Python would wait without limit for the other threads.
-                _call_later(EXIT_S_MAX, self._end_overdue_process)
+                _call_later(0, self._limit_other_threads)
                 # Only a signal interrupts whatever the main thread is waiting for.
                 if has_green_threads():
                     # SystemExit is raised in the greenlet that sends the signal. So send it from a

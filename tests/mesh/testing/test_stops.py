@@ -54,7 +54,7 @@ def test_a_stop_gives_the_grace_takes_no_new_task_and_releases_the_rest(kind):
         m.create("Short", input=10, priority=0)
         m.create("Long", input=100, priority=1, retries=0)
         m.create("Later", input=1, priority=2)
-        start(cluster, "a", kind, worker(kind, seen, jobs=2, grace="25s"))
+        start(cluster, "a", kind, worker(kind, seen, jobs=2))
         cluster.sleep(5)
         began_s = time.time()
         cluster.stop("a")
@@ -72,9 +72,9 @@ def test_a_stop_gives_the_grace_takes_no_new_task_and_releases_the_rest(kind):
     assert (verdict.repeated, verdict.unfinished, verdict.real_s) == ({}, {}, 0)
 
 
-def test_an_error_during_a_stop_uses_no_attempt_and_a_new_version_replaces_the_old():
+def test_an_error_just_after_a_stop_uses_no_attempt_and_a_new_version_replaces_the_old():
     def old(task):
-        time.sleep(10)
+        time.sleep(5.5)
         raise ConnectionError("the client was closed")
 
     with Cluster(["a"], virtual=True) as cluster:
@@ -90,6 +90,39 @@ def test_an_error_during_a_stop_uses_no_attempt_and_a_new_version_replaces_the_o
         with cluster.connect("a") as m:
             later = [m.create("Order", retries=0) for _ in range(4)]
             assert [m.result(it, timeout_s=60) for it in later] == ["new"] * 4
+
+
+@pytest.mark.parametrize("kind", ["synchronous", "asyncio"])
+def test_a_run_that_would_outlast_the_grace_is_released_between_its_steps(kind):
+    def pay(number):
+        paid.append(number)
+        time.sleep(4)
+
+    async def pay_async(number):
+        paid.append(number)
+        await anyio.sleep(4)
+
+    def handle(task):
+        for number in range(12):
+            task.step(f"pay {number}", pay, number)
+
+    async def handle_async(task):
+        for number in range(12):
+            await task.step(f"pay {number}", pay_async, number)
+
+    def program(m):
+        m.serve(handle if kind == "synchronous" else handle_async, under="/")
+
+    paid = []
+    with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
+        task = m.create("Order", retries=0)
+        cluster.start("a", program)
+        cluster.sleep(5)
+        cluster.stop("a")
+        assert m.show(task).stage == "ready"
+        cluster.restart("a")
+        m.result(task, timeout_s=120)
+    assert paid == list(range(12))
 
 
 def test_a_stop_spares_the_programs_of_other_nodes_and_the_claims_of_other_sessions():

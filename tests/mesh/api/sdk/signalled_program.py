@@ -20,7 +20,7 @@ import mesh
 from mesh.api.sdk import termination
 
 home, under, call, thread, column, style = sys.argv[1:]
-GRACE_S = 600 if "grace" in call else 0
+GRACE_S = 0 if "grace=0" in call else 600
 previous = None
 begun = []
 
@@ -100,10 +100,6 @@ async def run_asynchronously():
 def report_warning(record):
     if "to finish" in record.getMessage():
         Path("grace").touch()
-    if "has not exited" in record.getMessage():
-        # The limit ends when the test says so.
-        wait_for("limit")
-        say("limit")
     return False
 
 

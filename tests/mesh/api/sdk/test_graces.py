@@ -102,20 +102,6 @@ def test_without_a_grace_or_at_a_second_signal_the_process_dies(node_home, m, jo
         assert worker.wait(WAIT_S_MAX) == -signal.SIGTERM
 
 
-def test_a_grace_warns_if_a_server_owns_the_signal(m, jobs, caplog):
-    m.serve(print, under=jobs, until_empty=True, grace=5)
-    assert "`grace` has no effect" not in caplog.text
-    before = signal.signal(signal.SIGTERM, lambda *_: None)
-    try:
-        m.serve(print, under=jobs, until_empty=True)
-        assert "`grace` has no effect" not in caplog.text
-        m.serve(print, under=jobs, until_empty=True, grace=5)
-    finally:
-        signal.signal(signal.SIGTERM, before)
-    assert "`grace` has no effect" in caplog.text
-    assert "a process of its own" in caplog.text
-
-
 @pytest.mark.parametrize(
     ("grace", "tasks", "waits"), [(0, 1, False), (60, 0, False), (60, 1, True)]
 )

@@ -415,14 +415,14 @@ def handler(task):
     time.sleep(task.input or 600)
 async def main():
     async with mesh.connect(home=home, session=session) as m:
-        await m.serve(handler, under=under, jobs=3, until_empty=True)
+        await m.serve(handler, under=under, jobs=3, until_empty=True, grace=0)
 if style == "own handler":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
 if style in ("trio", "asyncio"):
     anyio.run(main, backend=style)
 else:
     with mesh.connect(home=home, session=session) as m:
-        m.serve(handler, under=under, jobs=3, until_empty=True)
+        m.serve(handler, under=under, jobs=3, until_empty=True, grace=0)
 """
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from mesh.core.limits import SIGNAL_ECHO_S
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.serving import stages
 from tests.namespaces import FIRST_PROCESS, first_process_of, needs_namespaces
@@ -38,7 +39,7 @@ def cases():
         for style in styles:
             marks = [needs_namespaces] if column == "Process 1" else []
             # The SDK takes no part in these, or they differ from others only by the event loop.
-            if (column in {"Earlier", "Later"} and "grace" not in call) or style == "trio":
+            if (column in {"Earlier", "Later"} and call != "serve") or style == "trio":
                 marks.append(pytest.mark.slow)
             name = f"{call}-{thread}-{column}-{style}"
             yield pytest.param((call, thread, column, style), words, marks=marks, id=name)
@@ -84,14 +85,16 @@ def test_a_program_does_what_its_cell_says(tmp_path, node_home, m, jobs, *, cell
         os.kill(first_process_of(process) if column == "Process 1" else process.pid, signal.SIGTERM)
         for word in words:
             if word == "finish":
-                wait_until(lambda: "grace" not in call or (tmp_path / "grace").exists())
+                wait_until(lambda: call != "serve" or (tmp_path / "grace").exists())
                 (tmp_path / "finish").touch()
                 wait_until(lambda: stages(m, tasks[:1]) == ["done"], "the task is done")
             elif word == "release":
                 wait_until(lambda: stages(m, tasks[:1]) == ["ready"], "the task is released")
-            elif word == "limit":
-                (tmp_path / "limit").touch()
-                expect(word)
+            elif word == "stay":
+                with pytest.raises(subprocess.TimeoutExpired):
+                    process.wait(SIGNAL_ECHO_S)
+                process.terminate()
+                expect("handler")
             elif word != "die":
                 expect(word)
         if words == ["handler"]:

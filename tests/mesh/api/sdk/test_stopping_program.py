@@ -169,6 +169,33 @@ def test_an_echo_cuts_neither_the_grace_nor_the_clean_up(node_home, m, jobs):
     assert stages(m, tasks) == ["done"]
 
 
+BY_DEFAULT = """
+import sys, time, mesh
+from mesh.api.sdk.termination import TERMINATION
+home, under, case = sys.argv[1:]
+def until_quiet():
+    print("ready", flush=True)
+    while not TERMINATION.is_requested or TERMINATION.may_cause_errors:
+        time.sleep(0.05)
+def handler(task):
+    task.step("mail", until_quiet)
+    if case == "error":
+        raise ValueError("the reply has no id")
+    task.step("file", print, "filed")
+with mesh.connect(home=home) as m:
+    m.serve(handler, under=under)
+"""
+
+
+@pytest.mark.parametrize(("case", "stage"), [("sound", "done"), ("error", "failed")])
+def test_a_run_ends_in_its_own_way_within_the_default_grace(node_home, m, jobs, case, stage):
+    tasks = fill(m, jobs, 1)
+    with started(BY_DEFAULT, node_home, jobs, case) as worker:
+        worker.terminate()
+        assert worker.wait(WAIT_S_MAX) == 128 + signal.SIGTERM
+    assert stages(m, tasks) == [stage]
+
+
 def test_a_later_signal_ends_the_process(node_home, m, jobs):
     fill(m, jobs, 1)
     with started(WORKER, node_home, jobs, "plain") as worker:
