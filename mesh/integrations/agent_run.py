@@ -53,7 +53,9 @@ class AgentRun:
     label: str
 
     @classmethod
-    async def begin(cls, agent: str, prompt: object, deps: object, messages: object = None) -> Self:
+    async def begin(
+        cls, agent: str, prompt: object, deps: object = None, messages: object = None
+    ) -> Self:
         """*deps* and the earlier *messages* may also say which item the run is for."""
         tag = await async_task().step(
             BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(deps, messages)
@@ -62,7 +64,7 @@ class AgentRun:
 
     @classmethod
     def begin_blocking(
-        cls, agent: str, prompt: object, deps: object, messages: object = None
+        cls, agent: str, prompt: object, deps: object = None, messages: object = None
     ) -> Self:
         tag = current_task().step(
             BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(deps, messages)

@@ -357,12 +357,17 @@ class _Listener(BaseCallbackHandler):
                 f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"
             )
 
+    def on_chain_start(self, _serialized: Any, inputs: Any, **_: Any) -> None:
+        is_resumed = isinstance(inputs, Command) and inputs.resume is not None
+        if is_resumed and _is_in_task_without_durable():
+            Journal(current_task()).note_open_interrupt(None)
+
     def on_chain_error(self, error: BaseException, **_: Any) -> None:
         is_outside_steps = _EVENTS.get() is None
         if isinstance(error, GraphInterrupt) and is_outside_steps and _is_in_task_without_durable():
-            warn_once(
-                "a graph has paused at an interrupt, about which no person is asked, and the task "
-                f"is done if its handler returns; {_USE_DURABLE}"
+            Journal(current_task()).note_open_interrupt(
+                "the handler has returned while a graph was paused at an interrupt, about which no "
+                f"person was asked; {_USE_DURABLE}"
             )
 
     def on_llm_end(self, *_: Any, **__: Any) -> None:

@@ -28,7 +28,7 @@ class Program:
     """A function of a session. An async one runs under trio if it is started from a trio task."""
 
     def __init__(self, function: Callable[[Any], Any]) -> None:
-        hint = "pass a function that takes a session, such as: lambda m: m.serve(handler)"
+        hint = "pass a function that takes a session, such as: lambda m: m.serve(…)"
         try:
             inspect.signature(function, follow_wrapped=False).bind(None)
         except (TypeError, ValueError) as error:

@@ -76,7 +76,7 @@ def handle(task):
     while not os.path.exists(sys.argv[1] + ".go"):
         time.sleep(0.1)
 with mesh.connect(session=sys.argv[2]) as m:
-    m.serve(handle, until_empty=True)
+    m.serve(handle, under="/", until_empty=True)
 """
 COMMAND = 'echo call >> "$0"; until [ -e "$0.go" ]; do sleep 0.1; done'
 

@@ -41,7 +41,7 @@ async def handle(task):
 async def main():
     async with mesh.join(sys.argv[1], mdns=False, name=sys.argv[4], timeout_s=60) as m:
         print("joined", flush=True)
-        await m.serve(handle, jobs=4)
+        await m.serve(handle, under="/", jobs=4)
 asyncio.run(main())
 """
 CALLER = """

@@ -29,7 +29,7 @@ def handle(task):
     print(task.id, file=open(sys.argv[1], "a"), flush=True)
     return os.urandom(task.input).hex()
 with mesh.connect() as m:
-    m.serve(handle, jobs=4)
+    m.serve(handle, under="/", jobs=4)
 """
 CALL = """
 import mesh

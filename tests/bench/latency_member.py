@@ -65,7 +65,7 @@ def main():
     if not PLAN["ticket"]:
         HEARING.bind(PLAN["socket"])
     with mesh.join(PLAN["ticket"], **options) if PLAN["ticket"] else mesh.init(**options) as m:
-        serving = {"jobs": 20, **PLAN["serving"]}
+        serving = {"under": "/", "jobs": 20, **PLAN["serving"]}
         threading.Thread(target=m.serve, args=[handler], kwargs=serving, daemon=True).start()
         print("[]", flush=True)
         for line in sys.stdin:

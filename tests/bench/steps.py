@@ -37,7 +37,7 @@ def mesh_s(m, steps):
 
     readings = []
     m.create("An agent")
-    m.serve(handler, until_empty=True)
+    m.serve(handler, under="/", until_empty=True)
     return readings[0], min(readings[1:])
 
 

@@ -52,7 +52,7 @@ async def _work(home: str, port: int) -> None:
         await task.step("reply", generate, task, *task.input)
 
     async with mesh.connect(home=home) as m:
-        await m.serve(handle, jobs=READERS, replay=True)
+        await m.serve(handle, under="/", jobs=READERS, replay=True)
 
 
 class Bench:

@@ -90,7 +90,9 @@ def mesh_costs(folder: Path) -> Costs:
         return [done.result for done in outcomes]
 
     with mesh.init(home=folder / "home", listen=[], mdns=False) as m:
-        threading.Thread(target=lambda: m.serve(lambda it: double(it.input), jobs=_JOBS)).start()
+        threading.Thread(
+            target=lambda: m.serve(lambda it: double(it.input), under="/", jobs=_JOBS)
+        ).start()
         return _costs(run, lambda it: m.result(m.create("one", input=it)))
 
 

@@ -48,10 +48,10 @@ def at_terminal(home, line, reply):
 def test_only_a_person_at_a_prompt_is_asked_again(line, reply, is_asked, is_answered):
     with Cluster(["desk"]) as cluster, cluster.connect("desk") as m:
         m.create("Complaint")
-        m.serve(handler, until_empty=True)
+        m.serve(handler, under="/", until_empty=True)
         first = at_terminal(cluster.home("desk"), "mesh answer /Complaint yes", "")
         assert "you said yes to:\n    Refund 2*5*10 $?" in first and "[y/N]" not in first
-        m.serve(handler, until_empty=True)
+        m.serve(handler, under="/", until_empty=True)
         second = at_terminal(cluster.home("desk"), line, reply)
         assert ("now asks:\n    Refund 2*5000*10 $?" in second) == is_asked
         assert (m.questions() == []) == is_answered

@@ -221,7 +221,7 @@ def test_it_answers_under_trio_and_in_a_block(tmp_path):
                 first, second = [await m.create(title) for title in "AB"]
                 async with await m.claim(first) as task:
                     task.result = await task.patched("fee")
-                await m.serve(awaited, replay=True, until_empty=True)
+                await m.serve(awaited, under="/", replay=True, until_empty=True)
                 return [await m.result(it) for it in (first, second)]
 
         assert trio.run(main) == [True, True]

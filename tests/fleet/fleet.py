@@ -183,7 +183,7 @@ class Fleet:
         title = f"Swarm {trio.current_time():.0f}"
         swarm = await self.machines[0].m.create(title, kind="swarm", set=fields)
         await self.until(lambda: self._is_everywhere(swarm))
-        self.work = {"under": swarm.id} if is_named else {}
+        self.work = {"under": swarm.id if is_named else "/"}
         self.bystanders = frozenset(bystanders)
         for machine in self.live:
             machine.serve()

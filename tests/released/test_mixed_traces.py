@@ -15,7 +15,9 @@ def test_an_older_node_carries_the_context_and_stores_the_steps(tmp_path, spans)
         task = m.create("Task", input=-1)
         converge(new, old)
         with mesh.connect(home=old.home) as on_old:
-            on_old.serve(lambda task: task.step("call", abs, task.input), until_empty=True)
+            on_old.serve(
+                lambda task: task.step("call", abs, task.input), under="/", until_empty=True
+            )
         converge(new, old)
         assert m.result(task) == 1
     assert spans.ancestry(spans.named("abs")[0]) == ["send", "process", "abs"]

@@ -27,7 +27,7 @@ def main() -> None:
     # Load the lazy modules once, and not in each child.
     with Cluster(1, virtual=True) as cluster, cluster.connect("node-1") as session:
         session.create("Warm up", input=1)
-        session.serve(lambda task: task.step("one", int), until_empty=True)
+        session.serve(lambda task: task.step("one", int), under="/", until_empty=True)
         session.ask("report")
         cluster.verdict()
 

@@ -8,8 +8,8 @@ from capability import permissions
 from mesh.features.agents.authority import has_anywhere, permission_filter
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
+from mesh.features.reporting.projects import linked_project
 from mesh.features.reporting.queues import queues
-from mesh.features.tasks.claiming.stray_handlers import linked_project
 from mesh.operations.args import PageContextArgs, PageRightsArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes

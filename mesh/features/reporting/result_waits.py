@@ -30,7 +30,7 @@ _BEHIND_OTHERS: Final = frozenset(
 _ENDED_BY_A_PERSON: Final = frozenset({"paused", "suspended", "assigned", "untaken", "breakdown"})
 _START_A_WORKER: Final = (
     "a worker that is busy or still starting will take it; if there is none, start one: "
-    "m.serve(handler), or mesh work"
+    "m.serve(handler, under=SWARM), or mesh work"
 )
 _HINTS: Final = {
     "budget": "`mesh report` has the amounts; raise it with m.set_budget, or wait",

@@ -41,7 +41,9 @@ class Site:
         with mesh.connect(home=self.machine.home) as m:
             swarm = m.create("Chats", kind="swarm", key="chats")
             task = m.create("Chat", under=swarm)
-            worker = threading.Thread(target=lambda: m.serve(self.handle, until_empty=True))
+            worker = threading.Thread(
+                target=lambda: m.serve(self.handle, under="/", until_empty=True)
+            )
             worker.start()
             try:
                 yield task.id
@@ -153,7 +155,7 @@ def test_a_frozen_client_holds_up_neither_other_readers_nor_a_shutdown(site):
     with mesh.connect(home=site.machine.home) as m:
         task = m.create("Flood").id
         with site.get(task, site.token("--may", "read")):
-            m.serve(flood, until_empty=True)
+            m.serve(flood, under="/", until_empty=True)
             assert len(list(m.stream(task))) == 100
             site.machine.ok("down")
     site.machine.ok("up")

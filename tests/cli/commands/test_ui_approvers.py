@@ -27,7 +27,7 @@ def test_a_validator_reads_and_approves_in_the_browser(driver, machine):  # noqa
 
     with mesh.connect(home=anna.home) as m:
         tasks = [m.create(f"Order {n}", input=asked) for n, (asked, _) in enumerate(CASES)]
-        m.serve(refund, until_empty=True)
+        m.serve(refund, under="/", until_empty=True)
         anna.ok("sync", "--wait")
         listed = manager.run("questions").stdout
         assert all(line in listed for _, shown in CASES for line in shown.splitlines())
@@ -48,5 +48,5 @@ def test_a_validator_reads_and_approves_in_the_browser(driver, machine):  # noqa
         look(page, "approver-task")
         page.one("dialog button", "Yes").click()
         wait_until(lambda: m.show(tasks[0])["stage"] == "ready", "the yes")
-        m.serve(refund, until_empty=True)
+        m.serve(refund, under="/", until_empty=True)
         assert paid == [CASES[0][0]]

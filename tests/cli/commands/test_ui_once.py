@@ -25,7 +25,7 @@ def test_a_person_says_that_a_payment_has_happened(driver, machine):  # noqa: F8
 
     with mesh.connect(home=desk.home) as m:
         task = m.create("Refund A-17", input="A-17")
-        m.serve(refund, until_empty=True)
+        m.serve(refund, under="/", until_empty=True)
         report = " ".join(desk.run("report").stdout.split())
         assert 'Machine desk called pay(order="A-17", amount=30)' in report
         assert "say yes only if it has not taken effect" in report
@@ -36,7 +36,7 @@ def test_a_person_says_that_a_payment_has_happened(driver, machine):  # noqa: F8
         look(page, "once-question")
         page.one(".inbox button", "No").click()
         wait_until(lambda: m.show(task).stage == "ready", "the no")
-        m.serve(refund, until_empty=True)
+        m.serve(refund, under="/", until_empty=True)
         page.one(".question", "What is the result of step 'pay A-17'?")
         look(page, "once-result")
     assert bank.ledger == [("A-17", 30)]

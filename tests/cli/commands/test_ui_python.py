@@ -26,7 +26,7 @@ def label(task):
 def test_a_tasks_page_has_its_input_result_and_log(driver, node):  # noqa: F811
     with mesh.connect(home=node.home) as m:
         task = m.create("A review", input={"text": f"It *broke* {MARKUP}"})
-        m.serve(label, until_empty=True)
+        m.serve(label, under="/", until_empty=True)
     page = Page(driver, call(node, "ui")["url"])
     page.go(f"overview?task={task.id}")
     page.one("dialog pre", "It *broke*")
@@ -48,14 +48,14 @@ def support(task):
 def test_a_confirmation_has_buttons_and_a_page_has_the_steps(driver, node):  # noqa: F811
     with mesh.connect(home=node.home) as m:
         task = m.create("A complaint")
-        m.serve(support, until_empty=True, replay=True)
+        m.serve(support, under="/", until_empty=True, replay=True)
         page = Page(driver, call(node, "ui")["url"])
         page.go("overview")
         page.one(".inbox", "Refund $2*15*10?")
         look(page, "python-confirm")
         page.one(".inbox button", "Yes").click()
         wait_until(lambda: not m.questions(), "the yes")
-        m.serve(support, until_empty=True, replay=True)
+        m.serve(support, under="/", until_empty=True, replay=True)
         page.go(f"overview?task={task.id}")
         for text in ("look up", "ValueError: invalid literal", "$2*15*10?", "$_5_?"):
             page.one("dialog", text)
@@ -64,7 +64,7 @@ def test_a_confirmation_has_buttons_and_a_page_has_the_steps(driver, node):  # n
         look(page, "python-steps")
         page.one("dialog button", "No").click()
         wait_until(lambda: not m.questions(), "the no")
-        m.serve(support, until_empty=True, replay=True)
+        m.serve(support, under="/", until_empty=True, replay=True)
         assert m.result(task, timeout_s=0) == [True, False]
 
 

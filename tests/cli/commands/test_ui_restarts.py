@@ -22,7 +22,7 @@ def subscription(task):
 def test_a_restarted_task_is_one_card_whose_page_has_the_current_part(driver):  # noqa: F811
     with Cluster(["paris"]) as cluster, cluster.connect("paris") as m:
         task = m.create("Ana", under=m.create("Billing", kind="swarm"), input={"month": 1})
-        m.serve(subscription, until_empty=True, replay=True)
+        m.serve(subscription, under="/", until_empty=True, replay=True)
         shown = m.show(task)
         assert f"part      2 ({shown['part']['short']}), since its last restart" in show(shown)
 

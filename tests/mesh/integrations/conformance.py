@@ -46,7 +46,7 @@ class Engine:
                 run.output = error
             raise mesh.Fail("to be recovered")
 
-        await self.m.serve(handler, until_empty=True, replay=True)
+        await self.m.serve(handler, under="/", until_empty=True, replay=True)
         run.units += [step["name"] for step in (await self.m.show(task_id)).get("steps", ())]
         return run
 

@@ -66,10 +66,28 @@ def test_the_middleware_for_approvals_can_ask_through_the_task(desk):
         assert await task.confirm("Look it up?")
         await agent.agent.ainvoke(Command(resume={"decisions": [{"type": "approve"}]}), THREAD)
 
-    warn_once.cache_clear()
     assert desk.run(handler).stage == "done"
     assert (desk.model.paid, desk.look_ups, len(desk.refunds)) == (3, [1], 1)
-    assert "paused at an interrupt" in the_warning(desk)
+
+
+@pytest.mark.parametrize("reaction", ["none", "question", "resumption"])
+def test_a_task_is_not_done_at_an_interrupt_that_nobody_has_answered(desk, reaction):
+    from langchain.agents.middleware import HumanInTheLoopMiddleware
+    from langgraph.types import Command
+
+    agent = with_memory(*desk.async_tools(), after=[HumanInTheLoopMiddleware({"look_up": True})])
+
+    async def handler(task):
+        await agent.run(plan([call("look_up", order=1)]), config=THREAD)
+        if reaction == "question":
+            await task.confirm("Leave it?")
+        if reaction == "resumption":
+            await agent.agent.ainvoke(Command(resume={"decisions": [{"type": "approve"}]}), THREAD)
+
+    if reaction == "none":
+        assert "paused at an interrupt" in desk.failure(handler)
+    else:
+        assert desk.run(handler).stage == "done"
 
 
 def test_a_tools_command_and_artifact_come_back_as_objects(desk):

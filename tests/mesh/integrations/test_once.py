@@ -140,7 +140,7 @@ def test_an_agent_on_each_side_of_a_split_pays_once(framework, monkeypatch, is_a
 
         def program(m):
             agent = framework(bank.tool(is_async))
-            m.serve(handler_for(agent, plan(REFUND), is_async), replay=True)
+            m.serve(handler_for(agent, plan(REFUND), is_async), under="/", replay=True)
 
         cluster.partition("a", "b")
         for node in "ab":

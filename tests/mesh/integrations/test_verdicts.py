@@ -88,7 +88,7 @@ def drill(opening, monkeypatch):
             async def handle(task):
                 await run(task.input)
 
-            await m.serve(handle, replay=True)
+            await m.serve(handle, under="/", replay=True)
 
     with Cluster(["a", "b"], virtual=True) as cluster, serving_model() as model:
         model.keeps_alive = True
@@ -148,7 +148,7 @@ def test_a_tool_is_a_repeat_wherever_the_other_sides_model_has_called_it(package
                 async def handle(_):
                     await run(prompt)
 
-                await m.serve(handle, replay=True)
+                await m.serve(handle, under="/", replay=True)
 
         return worker
 

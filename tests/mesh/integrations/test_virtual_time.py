@@ -33,9 +33,13 @@ def test_an_agent_resumes_after_a_kill_without_paying_again(framework, monkeypat
             monkeypatch.setenv(name, value)
         with cluster.connect("b") as m:
             task = m.create("Refund", input=REFUND)
-            cluster.start("a", lambda m: m.serve(run if is_async else run_sync, replay=True))
+            cluster.start(
+                "a", lambda m: m.serve(run if is_async else run_sync, under="/", replay=True)
+            )
             cluster.sleep(10)
-            cluster.start("b", lambda m: m.serve(run if is_async else run_sync, replay=True))
+            cluster.start(
+                "b", lambda m: m.serve(run if is_async else run_sync, under="/", replay=True)
+            )
             cluster.kill("a")
             answer = m.result(task, timeout_s=300)
         verdict = cluster.verdict()

@@ -44,7 +44,7 @@ async def test_agents_keep_their_claims_and_the_old_state_is_freed(tmp_path):
         done = await add_tasks(a, 6, done=True)
         await agree(a, b)
         nursery.start_soon(collect)
-        nursery.start_soon(partial(b.serve, handler, jobs=4))
+        nursery.start_soon(partial(b.serve, handler, under="/", jobs=4))
         await until(lambda: len(runs) == 4)
         for name in ("list", "ready", "prime", "stats", "status", "agents", "report"):
             await b.ask(name)

@@ -42,7 +42,7 @@ def test_runs_keep_the_rest_of_their_time_after_a_sleep():
     with Cluster(["laptop"]) as cluster, cluster.connect("laptop") as m:
         patient = m.create("Patient", timeout="10m", retries=0)
         hasty = m.create("Hasty", timeout="8s", retries=0)
-        options = {"jobs": 2, "until_empty": True}
+        options = {"under": "/", "jobs": 2, "until_empty": True}
         serving = threading.Thread(target=m.serve, args=(handle,), kwargs=options)
         serving.start()
         try:

@@ -15,7 +15,7 @@ SERVING = """
 import gc, sys, mesh
 with mesh.init(home="home", listen=[], mdns=False) as m:
     m.create("first")
-    m.serve(lambda task: 1, until_empty=True)
+    m.serve(lambda task: 1, under="/", until_empty=True)
 print(gc.isenabled(), *sys.modules)
 """
 

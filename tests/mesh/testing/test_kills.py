@@ -203,7 +203,7 @@ def kill_during_an_order(connect):
     with Cluster(["a"], virtual=True) as cluster:
         with cluster.connect("a") as m:
             m.create("Order", retries=1)
-        cluster.start("a", lambda m: m.serve(store))
+        cluster.start("a", lambda m: m.serve(store, under="/"))
         cluster.sleep(5)
         cluster.kill("a")
         cluster.restart("a")

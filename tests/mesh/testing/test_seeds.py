@@ -52,7 +52,7 @@ def test_the_first_run_that_counts_tokens_equals_the_second(monkeypatch):
             task.step("reply", time.time)
 
         with Cluster(["a", "b"], virtual=True) as cluster, cluster.connect("a") as m:
-            cluster.start(["a", "b"], lambda m: m.serve(handle, replay=True))
+            cluster.start(["a", "b"], lambda m: m.serve(handle, under="/", replay=True))
             results = [m.result(m.create("Question"), timeout_s=60) for _ in range(2)]
             return results, cluster.verdict()
 

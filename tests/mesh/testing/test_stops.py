@@ -32,14 +32,14 @@ def worker(kind, seen, **options):
 
     def program(m):
         try:
-            m.serve(lambda task: task.step("pay", lambda: pay(task)), replay=True, **options)
+            m.serve(lambda task: task.step("pay", lambda: pay(task)), under="/", **options)
         except SystemExit as error:
             seen.append(f"exit {error.code}")
             raise
 
     async def async_program(m):
         try:
-            await m.serve(handle, replay=True, **options)
+            await m.serve(handle, under="/", **options)
         except SystemExit as error:
             seen.append(f"exit {error.code}")
             raise
@@ -80,10 +80,10 @@ def test_an_error_just_after_a_stop_uses_no_attempt_and_a_new_version_replaces_t
     with Cluster(["a"], virtual=True) as cluster:
         with cluster.connect("a") as m:
             first = m.create("Order", retries=0)
-            cluster.start("a", lambda m: m.serve(old, grace="25s"))
+            cluster.start("a", lambda m: m.serve(old, under="/", grace="25s"))
             cluster.sleep(5)
             cluster.stop("a")
-            cluster.start("a", lambda m: m.serve(lambda task: "new"))
+            cluster.start("a", lambda m: m.serve(lambda task: "new", under="/"))
             assert m.result(first, timeout_s=60) == "new"
         cluster.kill("a")
         cluster.restart("a")
@@ -140,7 +140,7 @@ def test_a_stop_spares_the_programs_of_other_nodes_and_the_claims_of_other_sessi
         task = m.create("Order")
         cluster.start("a", loop)
         cluster.sleep(5)
-        cluster.start("b", lambda m: m.serve(lambda task: "from b"))
+        cluster.start("b", lambda m: m.serve(lambda task: "from b", under="/"))
         cluster.stop("a")
         assert m.result(task, timeout_s=60) == "from b"
         cluster.sleep("5m")
@@ -155,7 +155,7 @@ def test_a_stop_spares_the_programs_of_other_nodes_and_the_claims_of_other_sessi
 def test_a_program_that_ignores_its_exit_is_ended_at_the_limit():
     def stubborn(m):
         try:
-            m.serve(lambda task: None)
+            m.serve(lambda task: None, under="/")
         except SystemExit:
             time.sleep(3_600)
 
@@ -191,7 +191,7 @@ def test_a_stop_works_in_real_time():
 
     with Cluster(["a"]) as cluster, cluster.connect("a") as m:
         task = m.create("Order")
-        cluster.start("a", lambda m: m.serve(handle, grace="2m"))
+        cluster.start("a", lambda m: m.serve(handle, under="/", grace="2m"))
         cluster.start("a", poll)
         wait_until(lambda: began.is_set() and is_polling.is_set())
         cluster.stop("a")

@@ -50,7 +50,9 @@ def test_results_of_several_lines_differ_and_the_text_shows_where(tmp_path):
             cluster.partition("a", "b")
             for m, offer in ((a, "$30"), (b, "nothing")):
                 endings = {"broken": f"We refund {offer}.", "fine": "Thank you."}
-                m.serve(lambda task, to=endings: greeting + to[task.input], until_empty=True)
+                m.serve(
+                    lambda task, to=endings: greeting + to[task.input], under="/", until_empty=True
+                )
         cluster.heal()
         verdict = cluster.verdict()
     (ends,) = verdict.differed.values()
@@ -88,7 +90,9 @@ def test_a_step_that_the_brake_has_cut_off_is_repeated_and_a_retry_or_question_i
 
     with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
         task = m.create("Order")
-        cluster.start("a", lambda m: m.serve(handle_async if is_async else handle, replay=True))
+        cluster.start(
+            "a", lambda m: m.serve(handle_async if is_async else handle, under="/", replay=True)
+        )
         cluster.sleep(2)
         m.answer(*m.questions(), "yes")
         cluster.sleep(5)

@@ -57,13 +57,13 @@ def programs(effects, seconds):
         return handle
 
     async def with_asyncio(m):
-        await m.serve(handler_with(asyncio.sleep), replay=True)
+        await m.serve(handler_with(asyncio.sleep), under="/", replay=True)
 
     async def with_trio(m):
-        await m.serve(handler_with(trio.sleep), replay=True)
+        await m.serve(handler_with(trio.sleep), under="/", replay=True)
 
     return {
-        "synchronous": lambda m: m.serve(handle, replay=True),
+        "synchronous": lambda m: m.serve(handle, under="/", replay=True),
         "asyncio": with_asyncio,
         "trio": with_trio,
     }
@@ -170,7 +170,7 @@ def test_a_task_that_fails_on_one_side_only_is_named_and_its_retries_are_no_repe
                 raise mesh.Fail("no file")
             return "published"
 
-        return lambda m: m.serve(lambda task: task.step("publish", call), replay=True)
+        return lambda m: m.serve(lambda task: task.step("publish", call), under="/", replay=True)
 
     with Cluster(REGIONS, virtual=True) as cluster, cluster.connect("paris") as m:
         m.create("Document")
@@ -194,7 +194,7 @@ def test_a_wait_between_two_runs_is_listed_with_its_reason_and_a_sleep_is_not():
 
     with Cluster(1, virtual=True) as cluster, cluster.connect("node-1") as m:
         task = m.create("Document")
-        cluster.start("node-1", lambda m: m.serve(handle, replay=True))
+        cluster.start("node-1", lambda m: m.serve(handle, under="/", replay=True))
         cluster.sleep("51h", leap=True)
         assert cluster.verdict().unfinished == {"/test/Document": "needs_answer"}
         m.answer(task, "yes")
@@ -271,7 +271,9 @@ def test_programs_and_the_verdict_work_in_real_time(kind):
 def test_a_leap_in_real_time_moves_the_clocks_of_the_nodes():
     with Cluster(1) as cluster, cluster.connect("node-1") as m:
         task = m.create("Reminder")
-        cluster.start("node-1", lambda m: m.serve(lambda it: it.sleep("1d"), replay=True))
+        cluster.start(
+            "node-1", lambda m: m.serve(lambda it: it.sleep("1d"), under="/", replay=True)
+        )
         cluster.sleep("25h", leap=True)
         assert m.show(task).stage == "done"
 
@@ -285,7 +287,7 @@ async def test_a_trio_test_may_run_its_own_handlers_in_a_virtual_block():
         async with cluster.connect("node-1") as m:
             task = await m.create("Order")
             began_s = trio.current_time()
-            await m.serve(handle, until_empty=True)
+            await m.serve(handle, under="/", until_empty=True)
             assert await m.result(task) == "late"
             assert trio.current_time() - began_s == pytest.approx(50, abs=2)
             verdict = await trio.to_thread.run_sync(cluster.verdict)
@@ -310,7 +312,7 @@ def test_a_skewed_clock_and_an_unlinked_pair_work_in_virtual_time():
 
 def test_a_production_program_with_a_grace_gets_no_warning(caplog):
     with Cluster(1, virtual=True) as cluster:
-        cluster.start("node-1", lambda m: m.serve(print, grace=30))
+        cluster.start("node-1", lambda m: m.serve(print, under="/", grace=30))
         cluster.sleep(15)
     assert not caplog.records
 
@@ -323,7 +325,7 @@ def test_an_idle_serve_has_no_timer():
             loop = asyncio.get_running_loop()
             call_at = loop.call_at
             loop.call_at = lambda *it, **more: wakes.append(time.time()) or call_at(*it, **more)
-            await m.serve(print)
+            await m.serve(print, under="/")
 
         cluster.start("node-1", program)
         cluster.sleep(5)
@@ -363,7 +365,7 @@ def test_a_message_that_a_split_keeps_from_its_task_is_a_wait():
     with Cluster(REGIONS, virtual=True) as cluster, cluster.connect("paris") as m:
         task = m.create("Claim")
         cluster.converge()
-        cluster.start("ohio", lambda m: m.serve(handle, replay=True))
+        cluster.start("ohio", lambda m: m.serve(handle, under="/", replay=True))
         cluster.sleep("5s")
         cluster.partition("eu", "us")
         cluster.sleep("40s")
@@ -385,7 +387,7 @@ def test_a_task_that_fails_alike_on_both_sides_has_not_ended_differently():
         m.create("Claim")
         cluster.converge()
         cluster.partition("eu", "us")
-        cluster.start(["eu", "us"], lambda m: m.serve(handle))
+        cluster.start(["eu", "us"], lambda m: m.serve(handle, under="/"))
         cluster.sleep("2m", leap=True)
         cluster.heal()
         verdict = cluster.verdict()

@@ -166,7 +166,9 @@ async def work(night, program, session):
                 nursery.start_soon(loop)
     else:
         handler = handle if worker.kind == "async" else handle_plainly
-        await session.serve(handler, jobs=worker.jobs, skills=night.SKILLS, replay=night.replay)
+        await session.serve(
+            handler, under="/", jobs=worker.jobs, skills=night.SKILLS, replay=night.replay
+        )
 
 
 async def submit(night, program, session):

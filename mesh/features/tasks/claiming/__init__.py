@@ -28,6 +28,5 @@ Particular rules:
 - `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
   each region's nodes, agents and tasks.
 
-Two modules warn of likely mistakes: `outside_project` of tasks that a linked clone's workers leave
-alone, and `stray_handlers` of a `serve` that has taken a coding project's task.
+`outside_project` warns of tasks that a linked clone's workers leave alone.
 """

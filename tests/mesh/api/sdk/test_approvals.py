@@ -124,16 +124,16 @@ def test_the_line_that_has_read_a_yes_is_continued_or_else_flagged(other_side):
         task = laptop.create("Complaint")
         cluster.converge()
         cluster.partition("laptop")
-        serve(server, handler("server"), None)
-        serve(laptop, handler("laptop"), None)
+        serve(server, handler("server"), "/")
+        serve(laptop, handler("laptop"), "/")
         laptop.answer(task, "yes")
-        serve(laptop, handler("laptop"), None)
+        serve(laptop, handler("laptop"), "/")
         cluster.heal()
         cluster.converge()
         if other_side == "works":
             laptop.answer(task, "yes")
             cluster.converge()
-            serve(server, handler("server"), None)
+            serve(server, handler("server"), "/")
         shown = server.show(task)
         flags = ["discarded_yes"] if other_side == "finishes" else []
         assert [flag["code"] for flag in shown["flags"]] == (flags or ["runs_diverged"])
@@ -204,7 +204,7 @@ def test_a_deadline_holds_although_no_node_was_running(tmp_path, monkeypatch):
     options = {"home": tmp_path / "desk", "listen": [], "mdns": False}
     with mesh.init(**options) as m:
         task = m.create("Complaint")
-        serve(m, handler, None)
+        serve(m, handler, "/")
         (question,) = m.show(task)["questions"]
     later = SimpleNamespace(time_ns=lambda: time.time_ns() + 601 * 10**9)
     monkeypatch.setattr("mesh.node.clock.time", later)
@@ -212,5 +212,5 @@ def test_a_deadline_holds_although_no_node_was_running(tmp_path, monkeypatch):
     with pytest.raises(mesh.MeshError, match=r"was up at|no open question"):
         perform(options["home"], "answer", {"node": task.id, "text": "yes"})
     with mesh.init(**options) as m:
-        serve(m, handler, None)
+        serve(m, handler, "/")
         assert (m.result(task), "deadline" in question) == (False, True)

@@ -156,14 +156,14 @@ def test_a_timeout_takes_effect_while_the_asker_is_off_and_stands(monkeypatch):
     with Cluster(["heir", "asker", "phone"], beat_s=0.5) as cluster:
         with cluster.connect("asker") as asker:
             task = asker.create("Agent")
-            serve(asker, handler, None)
+            serve(asker, handler, "/")
         cluster.converge()
         cluster.partition("phone")
         with cluster.connect("phone", session="ana") as phone:
             phone.answer(task, "yes")
         cluster.kill("asker")
         with cluster.connect("heir") as heir:
-            wait_until(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
+            wait_until(lambda: serve(heir, handler, "/") or stages(heir, [task]) == ["done"])
             cluster.heal()
             wait_until(lambda: "late_answer" in str(heir.ask("report")))
     assert refunded == []
@@ -175,7 +175,7 @@ def test_two_questions_that_are_answered_apart_let_the_task_go_on():
 
     with Cluster(["desk", "phone"]) as cluster, cluster.connect("desk") as desk:
         task = desk.create("Agent")
-        serve(desk, handler, None)
+        serve(desk, handler, "/")
         questions = desk.questions()
         cluster.converge()
         cluster.partition("phone")
@@ -184,5 +184,5 @@ def test_two_questions_that_are_answered_apart_let_the_task_go_on():
                 ana.answer(task, word, question=question["id"])
         cluster.heal()
         wait_until(lambda: stages(desk, [task]) == ["ready"])
-        serve(desk, handler, None)
+        serve(desk, handler, "/")
         assert sorted(desk.result(task)) == [False, True]

@@ -1,4 +1,4 @@
-"""A worker whose `under` is empty takes no task, from a node or from a task file."""
+"""A worker whose `under` is empty or missing takes no task, from a node or from a task file."""
 
 import pytest
 
@@ -8,6 +8,8 @@ from tests.mesh.api.sdk.serving import served
 
 async def takes_nothing(session):
     refund = await session.create("Refund", under=await session.create("Refunds", kind="swarm"))
+    with pytest.raises(UsageError, match="serve needs `under`"):
+        await session.serve(lambda _: None, until_empty=True)
     for under in ("", " "):
         with pytest.raises(UsageError, match="under is empty"):
             await session.serve(lambda _: None, under=under, until_empty=True)

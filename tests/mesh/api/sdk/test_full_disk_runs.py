@@ -58,7 +58,7 @@ def test_a_handlers_file_waits_for_room(m, full, caplog, tmp_path, as_path):
         return task.mesh.attach(task, **content)[0]["id"]
 
     with ThreadPoolExecutor() as pool:
-        serving = pool.submit(m.serve, draw, until_empty=True)
+        serving = pool.submit(m.serve, draw, under="/", until_empty=True)
         try:
             wait_until(lambda: "waits for its node: the disk has no room for files" in caplog.text)
         finally:
@@ -77,7 +77,9 @@ def test_outside_a_run_the_file_is_refused_at_once(m):
 def test_no_run_waits_for_room_for_one_large_file(m, monkeypatch):
     monkeypatch.setattr(BlobStore, "free_bytes", lambda _: DISK_RESERVE_BYTES + len(PICTURE) - 1)
     task = m.create("Draw", retries=0)
-    m.serve(lambda it: it.mesh.attach(it, data=PICTURE, name="cat.png"), until_empty=True)
+    m.serve(
+        lambda it: it.mesh.attach(it, data=PICTURE, name="cat.png"), under="/", until_empty=True
+    )
     with pytest.raises(mesh.TaskFailed, match="the file is too large"):
         m.result(task)
 
@@ -112,7 +114,7 @@ def test_a_call_whose_commit_fails_uses_no_attempt(m, monkeypatch, caplog, name)
     monkeypatch.setattr(SqliteStore, "commit", commit_unless_full)
     monkeypatch.setattr(driver, "RECOVER_S_MAX", 0.1)
     with ThreadPoolExecutor() as pool:
-        serving = pool.submit(m.serve, handler, until_empty=True, replay=True, jobs=2)
+        serving = pool.submit(m.serve, handler, under="/", until_empty=True, replay=True, jobs=2)
         try:
             wait_until(lambda: "waits for its node: the disk is full" in caplog.text)
         finally:

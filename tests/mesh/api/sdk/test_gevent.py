@@ -27,7 +27,7 @@ def view(number):
 print(*[it.get() for it in [gevent.spawn(view, number) for number in range(3)]], sep=",")
 with mesh.connect() as m:
     task = m.create("Count", input="one two")
-    m.serve(lambda task: len((task.input or "").split()), until_empty=True)
+    m.serve(lambda task: len((task.input or "").split()), under="/", until_empty=True)
     print(m.result(task))
 """
 OWN_NODE = """

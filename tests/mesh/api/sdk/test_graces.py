@@ -119,7 +119,7 @@ async def test_a_node_waits_only_for_a_busy_loop_with_a_grace(
         for _ in range(tasks):
             await node.create("x")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(partial(node.serve, handler, grace=grace))
+            nursery.start_soon(partial(node.serve, handler, under="/", grace=grace))
             await until(lambda: TERMINATION.is_serving and len(runs) == tasks)
             began_s = trio.current_time()
             with trio.fail_after(30):

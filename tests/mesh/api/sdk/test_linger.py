@@ -239,7 +239,7 @@ def test_the_run_that_takes_a_message_links_to_its_sender(chats, spans, linger):
 @pytest.mark.slow
 def test_an_invalid_linger_is_refused(chats):
     with pytest.raises(mesh.UsageError, match="not a duration"):
-        chats.m.serve(chats.handle, linger="a while")
+        chats.m.serve(chats.handle, under="/", linger="a while")
 
 
 @pytest.mark.parametrize("hard", [False, True])

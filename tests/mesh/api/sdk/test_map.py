@@ -135,7 +135,7 @@ def test_a_terminal_shows_progress_and_an_archived_parent_ends_the_wait(
 
 def test_a_file_maps_too(tmp_path):
     with ThreadPoolExecutor() as pool, mesh.connect(f"sqlite:{tmp_path}/t.db") as m:
-        pool.submit(m.serve, lambda task: [task.input], jobs=2)
+        pool.submit(m.serve, lambda task: [task.input], under="/", jobs=2)
         assert results(m.map([1, "1"], key="k")) == [[1], ["1"]]
         with pytest.raises(mesh.Conflict):
             list(m.map([2], key="k"))

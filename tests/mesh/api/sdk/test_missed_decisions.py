@@ -29,7 +29,7 @@ def b(cluster):
 
 
 def serve(m, handler):
-    m.serve(handler, replay=True, until_empty=True)
+    m.serve(handler, under="/", replay=True, until_empty=True)
 
 
 def split(cluster):
@@ -67,11 +67,11 @@ def test_a_result_that_has_missed_a_cancellation_and_reopening_is_flagged(
 
 def test_a_takeover_does_not_start_an_expired_task(cluster, b):
     starts = []
-    cluster.start("a", lambda m: m.serve(lambda task: time.sleep(600)))
+    cluster.start("a", lambda m: m.serve(lambda task: time.sleep(600), under="/"))
     task = b.create("Send the login code", set={"expires_after": "30s"})
     cluster.sleep("20s")
     cluster.kill("a")
-    cluster.start("b", lambda m: m.serve(starts.append))
+    cluster.start("b", lambda m: m.serve(starts.append, under="/"))
     cluster.sleep("3m")
 
     shown = b.show(task)

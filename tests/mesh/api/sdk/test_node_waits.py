@@ -72,17 +72,17 @@ def freed_once_waiting(full, caplog):
         freeing.result()
 
 
-def serve(m, handler, **options):
-    m.serve(handler, until_empty=True, **options)
+def serve(m, handler, under="/", **options):
+    m.serve(handler, under=under, until_empty=True, **options)
 
 
-def serve_async(m, handler, **options):
+def serve_async(m, handler, under="/", **options):
     async def handle(task):
         return handler(task)
 
     async def main():
         async with mesh.connect(home=m.session.state.link.home) as session:
-            await session.serve(handle, until_empty=True, **options)
+            await session.serve(handle, under=under, until_empty=True, **options)
 
     asyncio.run(main())
 
@@ -142,7 +142,7 @@ async def test_a_loop_on_the_nodes_own_event_loop_waits_too(tmp_path, full, capl
 
     async with running(tmp_path) as node, trio.open_nursery() as nursery:
         task = await node.create("x", set={"max_retries": 0})
-        nursery.start_soon(partial(node.serve, handler, until_empty=True))
+        nursery.start_soon(partial(node.serve, handler, under="/", until_empty=True))
         await until(lambda: WAITS in caplog.text)
         full.clear()
         assert await node.result(task) == "kept"
@@ -220,7 +220,7 @@ async def test_a_node_that_is_gone_ends_the_loop(tmp_path, monkeypatch):
         async with mesh.connect(home=home) as session:
             task_status.started()
             with pytest.raises(mesh.Unavailable) as caught:
-                await session.serve(print)
+                await session.serve(print, under="/")
             errors.append(caught.value.message)
 
     async with trio.open_nursery() as nursery, served(tmp_path / "a") as home:
@@ -240,7 +240,7 @@ def test_a_revocation_during_a_claim_ends_the_loop_by_name(monkeypatch, error):
 
         monkeypatch.setattr(worker_queue, "claim_best", revoked_meanwhile)
         with pytest.raises(mesh.Denied, match="revoked read and write access"):
-            b.serve(print)
+            b.serve(print, under="/")
 
 
 def test_an_error_inside_a_nursery_keeps_its_class():
@@ -271,5 +271,5 @@ async def test_a_missing_task_fails_no_other_wait(tmp_path, monkeypatch, *, othe
             nursery.start_soon(wait, task)
         with pytest.raises(mesh.Unavailable if fate == "arrives" else mesh.NotFound):
             await node.result(missing, 0.5)
-        await node.serve(lambda _: "done", until_empty=True)
+        await node.serve(lambda _: "done", under="/", until_empty=True)
     assert (refusals, found) == ([missing], ["done"] * others)

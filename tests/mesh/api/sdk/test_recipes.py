@@ -90,7 +90,9 @@ def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
         wait_until(step, "the agent")
 
     def agent_on(name):
-        program = "import mesh, support; mesh.connect().__enter__().serve(support.support)"
+        program = (
+            "import mesh, support; mesh.connect().__enter__().serve(support.support, under='/')"
+        )
         return python("-c", program, env={**os.environ, "MESH_HOME": str(cluster.home(name))})
 
     (tmp_path / "support.py").write_text(block("guides/call-tools.md", "support.py"))

@@ -125,7 +125,7 @@ def test_a_swallowed_stop_still_ends_the_run(m):
         careless(SimpleNamespace(progress=progress))
 
     task = m.create("Order")
-    m.serve(cancelled, until_empty=True)
+    m.serve(cancelled, under="/", until_empty=True)
     assert events == [(10, True, True), (20, False, False)]
     assert m.show(task).stage == "cancelled"
 
@@ -243,11 +243,11 @@ def test_only_a_fresh_start_repeats_a_stored_step(m):
     ship = Service(ConnectionError(), mesh.Fail("no address"), mesh.Fail("no address"))
     deliver = handler("steps", "deliver", charge=charge, ship=ship)
     task = m.create("Order", input="A")
-    m.serve(deliver, replay=True, until_empty=True)
+    m.serve(deliver, under="/", replay=True, until_empty=True)
     counts = [(len(charge.calls), len(ship.calls))]
     for is_fresh in (False, True):
         m.redrive(task, fresh=is_fresh)
-        m.serve(deliver, replay=True, until_empty=True)
+        m.serve(deliver, under="/", replay=True, until_empty=True)
         counts.append((len(charge.calls), len(ship.calls)))
     assert counts == [(1, 2), (1, 3), (2, 4)]
 
@@ -257,11 +257,11 @@ def test_each_confirmation_ends_one_run(m):
     review = handler("steps", "review", refund=refund)
     task = m.create("Refunds")
     for refunded, question in [([], "Refund order A?"), (["A"], "Refund order B?")]:
-        m.serve(review, replay=True, until_empty=True)
+        m.serve(review, under="/", replay=True, until_empty=True)
         [asked] = m.questions()
         assert (refund.calls, asked["text"]) == (refunded, question)
         m.answer(asked, "yes")
-    m.serve(review, replay=True, until_empty=True)
+    m.serve(review, under="/", replay=True, until_empty=True)
     assert (refund.calls, m.show(task).stage) == (["A", "B"], "done")
 
 

@@ -152,7 +152,7 @@ def test_kills_with_progress_between_them_do_not_add_up(renews, stage):
     with Cluster(["a"], virtual=True, seed=1) as cluster:
         with cluster.connect("a") as m:
             task = m.create("Customer", retries=1).id
-        cluster.start("a", lambda m: m.serve(handler, replay=True, renew_retries=renews))
+        cluster.start("a", lambda m: m.serve(handler, under="/", replay=True, renew_retries=renews))
         for _ in range(7):
             cluster.sleep(50)
             cluster.kill("a")
@@ -174,7 +174,7 @@ def test_a_renewal_across_a_partition_does_not_lift_a_cancellation():
         cluster.partition("a", "b")
         b.cancel(task)
         cluster.sleep(1)
-        cluster.start("a", lambda m: m.serve(subscription(calls)))
+        cluster.start("a", lambda m: m.serve(subscription(calls), under="/"))
         cluster.sleep("2m")
         assert calls == [0, 0]
         cluster.heal()
@@ -190,6 +190,6 @@ def test_an_exclusive_task_is_renewed():
         m.ask("voters_add", who="a")
         swarm = m.create("Payments", kind="swarm", set={"exclusive": "always"})
         task = m.create("Customer", under=swarm, retries=1).id
-        cluster.start("a", lambda m: m.serve(subscription(calls, 3)))
+        cluster.start("a", lambda m: m.serve(subscription(calls, 3), under="/"))
         cluster.sleep("4h", leap=True)
         assert (m.show(task).stage, calls) == ("done", [0, 0, 1, 1, 2, 2])

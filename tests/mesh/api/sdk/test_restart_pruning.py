@@ -28,12 +28,12 @@ def test_parts_whose_subtasks_are_done_are_pruned():
         task = m.create("Subscription")
         for month in range(6):
             m.send(task, month)
-        m.serve(monthly, replay=True, until_empty=True)
+        m.serve(monthly, under="/", replay=True, until_empty=True)
         prune(cluster, m)
         assert parts(m, task) == 2
 
         m.send(task, 6)
-        m.serve(monthly, replay=True, until_empty=True)
+        m.serve(monthly, under="/", replay=True, until_empty=True)
         assert m.show(task)["part"]["number"] == 7
 
 
@@ -46,7 +46,7 @@ def test_messages_stay_until_an_absent_member_knows_that_they_were_read():
     def work(m, *amounts):
         for amount in amounts:
             m.send(task, amount)
-            m.serve(account, replay=True, until_empty=True)
+            m.serve(account, under="/", replay=True, until_empty=True)
 
     with (
         Cluster(["a", "b", "c"], virtual=True) as cluster,

@@ -28,7 +28,7 @@ def test_a_followed_log_has_the_lines_of_every_part():
         reader = threading.Thread(target=lambda: lines.extend(m.logs(task, follow=True)))
         reader.start()
         cluster.sleep("1s")
-        cluster.start("a", lambda m: m.serve(chat, replay=True))
+        cluster.start("a", lambda m: m.serve(chat, under="/", replay=True))
         reader.join()
 
         assert list(m.logs(task)) == ["4 begins", "4 ends"]
@@ -44,7 +44,7 @@ def test_a_peer_sees_the_progress_of_a_part_at_its_address_within_seconds():
         time.sleep(600)
 
     with Cluster(["a", "b"], virtual=True) as cluster, cluster.connect("b") as m:
-        cluster.start("a", lambda m: m.serve(crawl, replay=True))
+        cluster.start("a", lambda m: m.serve(crawl, under="/", replay=True))
         task = m.create("Crawl")
         cluster.sleep("10s")
 
@@ -80,7 +80,7 @@ def test_a_verdict_has_no_wait_for_a_task_that_works_through_its_restarts():
             task.restart(minute + 1)
 
     with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
-        cluster.start("a", lambda m: m.serve(work, replay=True))
+        cluster.start("a", lambda m: m.serve(work, under="/", replay=True))
         task = m.create("Job")
         cluster.sleep("4m")
 

@@ -354,7 +354,7 @@ def test_a_task_file_ends_the_loop_rather_than_fail_every_task(tmp_path):
     with mesh.connect(f"sqlite:{tmp_path}/t.db") as m:
         tasks = fill(m, None, 2)
         with pytest.raises(mesh.Precondition):
-            m.serve(lambda task: task.spend(cost=1), until_empty=True)
+            m.serve(lambda task: task.spend(cost=1), under="/", until_empty=True)
         assert stages(m, tasks) == ["ready", "ready"]
 
 
@@ -389,7 +389,7 @@ async def test_serve_and_map_outlast_a_restart_of_their_node(tmp_path):
 
     async def program():
         async with mesh.connect(home=home) as m, trio.open_nursery() as inner:
-            inner.start_soon(partial(m.serve, handler, jobs=5))
+            inner.start_soon(partial(m.serve, handler, under="/", jobs=5))
             found = [done.result for n in (0, 3) async for done in m.map(range(n, n + 3))]
             inner.cancel_scope.cancel()
         results.extend(found)

@@ -343,7 +343,7 @@ def test_a_task_file_refuses_all_three_calls(tmp_path):
             m.send(task, 1)
         for handler in (lambda task: task.sleep(1), receiving(1)):
             with pytest.raises(mesh.Precondition, match="needs a node"):
-                m.serve(handler, until_empty=True)
+                m.serve(handler, under="/", until_empty=True)
         assert m.show(task).stage == "ready"
 
 

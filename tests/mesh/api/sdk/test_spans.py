@@ -244,14 +244,14 @@ def test_creations_with_one_key_on_both_sides_of_a_partition_are_one_task(spans)
         cluster.heal()
         cluster.converge()
         assert a.show(task).fields == b.show(task).fields and not a.show(task)["flags"]
-        a.serve(lambda task: task.input, until_empty=True)
+        a.serve(lambda task: task.input, under="/", until_empty=True)
         assert a.result(task) == 1
 
 
 def test_a_task_file_carries_the_context(spans, tmp_path):
     with mesh.connect(f"sqlite:///{tmp_path}/tasks.db") as m:
         m.create("Task", input=1)
-        m.serve(lambda task: 1, until_empty=True)
+        m.serve(lambda task: 1, under="/", until_empty=True)
     assert spans.ancestry(spans.named("process")[0]) == ["send", "process"]
 
 

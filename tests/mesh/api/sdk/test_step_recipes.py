@@ -164,10 +164,10 @@ def test_only_a_fresh_start_sells_a_refunded_order(shop, m):
     task = m.create("Order", input="A")
     shop.reset(stock=0)
     for is_fresh in (False, True):
-        m.serve(recipe("undo").sell, replay=True, until_empty=True)
+        m.serve(recipe("undo").sell, under="/", replay=True, until_empty=True)
         assert shop.names == ["charge", "refund"]
         m.redrive(task, fresh=is_fresh)
-    m.serve(recipe("undo").sell, replay=True, until_empty=True)
+    m.serve(recipe("undo").sell, under="/", replay=True, until_empty=True)
     assert shop.names == ["charge", "refund", "charge", "ship"]
 
 
@@ -208,7 +208,7 @@ def test_the_versioned_handler_passes_its_rehearsals(shop):
 
 def test_a_deployment_and_its_rollback_keep_waiting_tasks_on_their_path(shop, m):
     def serve(module):
-        m.serve(module.refund, replay=True, until_empty=True)
+        m.serve(module.refund, under="/", replay=True, until_empty=True)
         return {question["text"]: question for question in m.questions()}
 
     new = recipe("deploy")
@@ -243,9 +243,11 @@ def test_a_deployment_and_its_rollback_keep_waiting_tasks_on_their_path(shop, m)
 def test_the_table_of_changes(shop, m, old, new, outcome):
     code = "def handler(task):\n    task.step('mail', shop.mail, 17)\n    task.confirm('Go on?')"
     task = m.create("Order")
-    m.serve(defined(code, shop=shop).handler, replay=True, until_empty=True)
+    m.serve(defined(code, shop=shop).handler, under="/", replay=True, until_empty=True)
     m.answer(m.questions()[0], "yes")
-    m.serve(defined(code.replace(old, new), shop=shop).handler, replay=True, until_empty=True)
+    m.serve(
+        defined(code.replace(old, new), shop=shop).handler, under="/", replay=True, until_empty=True
+    )
     shown = m.show(task)
     assert (shown.stage, [it["code"] for it in shown["flags"]], shop.names) == outcome
 

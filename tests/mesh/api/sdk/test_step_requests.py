@@ -50,7 +50,7 @@ def test_a_step_is_stored_after_its_node_has_restarted():
     paid = []
     with Cluster(["a"]) as cluster, mesh.connect(home=cluster.home("a")) as m:
         task = m.create("Agent", retries=0)
-        m.serve(handler, until_empty=True)
+        m.serve(handler, under="/", until_empty=True)
         assert (m.show(task).stage, m.show(task)["step_count"], paid) == ("done", 2, ["A", "B"])
 
 

@@ -242,7 +242,7 @@ def test_a_task_file_refuses_steps(tmp_path, calls):
     with mesh.connect(f"sqlite:{tmp_path / 'tasks.db'}") as m:
         m.create("Agent")
         with pytest.raises(mesh.MeshError, match=r"(?s)task\.step needs a node.*mesh migrate"):
-            serve(m, three_steps("plain", calls, []), None)
+            serve(m, three_steps("plain", calls, []), "/")
     assert calls == []
 
 
@@ -257,7 +257,7 @@ def test_another_machine_resumes_after_a_death(calls):
             cluster.kill("lost")
         with cluster.connect("heir") as heir:
             handler = three_steps("async", calls, [])
-            wait_until(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
+            wait_until(lambda: serve(heir, handler, "/") or stages(heir, [task]) == ["done"])
             assert (calls, heir.result(task)) == (["a", "b", "c"], ["a 1", "b 2", "c 3"])
 
 
@@ -283,7 +283,7 @@ def test_the_lines_of_a_partition_are_not_mixed():
         cluster.heal()
         cluster.converge()
         server.release(second)
-        wait_until(lambda: serve(server, handler, None) or stages(server, [task]) == ["done"])
+        wait_until(lambda: serve(server, handler, "/") or stages(server, [task]) == ["done"])
         assert server.result(task) == ["shared", "server", "server", "server", "new"]
 
 

@@ -50,7 +50,9 @@ def chat(monkeypatch):
     exec(re.search(r"(?s)# stoppable\.py\n(.*?)```", PAGE)[1], recipe := {})
     with Cluster(["web", "worker"], virtual=True) as cluster, cluster.connect("web") as m:
         task = m.create("Chat")
-        cluster.start("worker", lambda m: m.serve(recipe["chat"], replay=True, linger="10s"))
+        cluster.start(
+            "worker", lambda m: m.serve(recipe["chat"], under="/", replay=True, linger="10s")
+        )
         page = Page()
         reader = threading.Thread(target=page.read, args=[m, task])
         reader.start()

@@ -248,7 +248,7 @@ def test_a_task_file_has_no_streams(tmp_path):
         with pytest.raises(mesh.Precondition, match=r"m\.stream"):
             next(m.stream(task))
         with pytest.raises(mesh.Precondition, match=r"task\.emit"):
-            m.serve(lambda task: task.emit("a"), until_empty=True)
+            m.serve(lambda task: task.emit("a"), under="/", until_empty=True)
 
 
 @pytest.mark.full
@@ -262,7 +262,7 @@ async def test_a_node_in_this_process_has_streams(tmp_path):
         anyio.create_task_group() as group,
     ):
         task = await m.create("Chat")
-        group.start_soon(lambda: m.serve(handler, linger="1m"))
+        group.start_soon(lambda: m.serve(handler, under="/", linger="1m"))
         values = []
         async for item in m.stream(task):
             values.append(item.value)

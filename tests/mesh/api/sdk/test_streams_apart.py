@@ -56,7 +56,9 @@ def test_a_token_crosses_a_hub_within_milliseconds_of_the_links_delay():
         cluster.link("hub", ["reader", "writer"], delay="2ms")
         with cluster.connect("reader") as m:
             task = m.create("Chat")
-            cluster.start("writer", lambda m: m.serve(lambda it: it.step("tick", ticking, it)))
+            cluster.start(
+                "writer", lambda m: m.serve(lambda it: it.step("tick", ticking, it), under="/")
+            )
             delays = sorted(time.monotonic() - it.value for it in m.stream(task))
 
     assert len(delays) == 40

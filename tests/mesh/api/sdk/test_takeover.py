@@ -28,12 +28,12 @@ def serve_async(home, folder):
         note(folder, task.title)
 
     with mesh.connect(home=home) as m:
-        m.serve(handler, jobs=JOBS, until_empty=True)
+        m.serve(handler, under="/", jobs=JOBS, until_empty=True)
 
 
 def serve_plain(home, folder):
     with mesh.connect(home=home) as m:
-        m.serve(lambda task: note(folder, task.title), jobs=JOBS, until_empty=True)
+        m.serve(lambda task: note(folder, task.title), under="/", jobs=JOBS, until_empty=True)
 
 
 def loops_of_one_session(home, folder):

@@ -55,7 +55,7 @@ def recipe(name, **names):
 
 
 def serve(cluster, handler):
-    cluster.start("a", lambda m: m.serve(handler, replay=True, renew_retries=True))
+    cluster.start("a", lambda m: m.serve(handler, under="/", replay=True, renew_retries=True))
 
 
 @pytest.mark.parametrize(("messages", "result"), [([], "charged"), (["cancel"], "cancelled")])

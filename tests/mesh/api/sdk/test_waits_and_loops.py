@@ -36,7 +36,7 @@ def test_a_run_that_stores_a_step_and_waits_ends_a_pause(cluster, caplog, wait, 
     with cluster.connect("a") as m:
         for number in range(8):
             m.create(f"Order {number}")
-    cluster.start("a", lambda m: m.serve(handler, jobs=2, patience="1h", replay=True))
+    cluster.start("a", lambda m: m.serve(handler, under="/", jobs=2, patience="1h", replay=True))
     cluster.sleep(3)
     assert "pauses, because its tasks keep failing" in caplog.text
     is_down = False
@@ -58,7 +58,7 @@ def test_a_map_warns_once_if_waiting_tasks_hold_its_inputs_back(
 ):
     monkeypatch.setattr(mapping, "BATCH_TASKS", 2)
     monkeypatch.setattr(mapping, "OPEN_MAX", 4)
-    cluster.start("a", lambda m: m.serve(wait, replay=True))
+    cluster.start("a", lambda m: m.serve(wait, under="/", replay=True))
     cluster.start("a", lambda m: list(m.map(range(count))))
     cluster.sleep(40)
     assert caplog.text.count("create such tasks with m.create") == warnings

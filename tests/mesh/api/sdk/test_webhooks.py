@@ -26,7 +26,7 @@ def handler(task):
     print("hanging", flush=True)
     time.sleep(600)
 with mesh.connect(home=sys.argv[1]) as m:
-    m.serve(handler, replay=True)
+    m.serve(handler, under="/")
 """
 
 
@@ -82,7 +82,7 @@ def test_a_webhooks_messages_are_read_once_through_a_partition_and_a_kill():
         a.send(task, "while it is dead", key="4")
         cluster.heal()
         cluster.converge()
-        b.serve(booking(ledger, 4), replay=True, until_empty=True)
+        b.serve(booking(ledger, 4), under="/", replay=True, until_empty=True)
 
         events = ["early", "on both", "only on b", "while it is dead"]
         assert (a.result(task), ledger, flags(a, task)) == (events, events, [])

@@ -24,7 +24,7 @@ def finish_while_behind(cluster, right, slow, behind_s, **swarm_fields):
     task = right.create("Pay", under=right.create("Vault", kind="swarm", set=swarm_fields))
     cluster.converge()
     cluster.skew("right", behind_s)
-    right.serve(lambda _: "paid", until_empty=True)
+    right.serve(lambda _: "paid", under="/", until_empty=True)
     wait_until(lambda: slow.ask("status")["parked"])
     return task
 

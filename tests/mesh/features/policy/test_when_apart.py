@@ -24,7 +24,7 @@ def swarm_of(session):
 
 def serve(cluster, name, handler, jobs=8):
     with cluster.connect(name) as session:
-        session.serve(handler, jobs=jobs, until_empty=True)
+        session.serve(handler, under="/", jobs=jobs, until_empty=True)
 
 
 @pytest.mark.slow

@@ -266,30 +266,3 @@ async def test_health_does_not_call_the_workers_ok_beside_a_warning_about_them(t
         checks = await anna.do("health")
         assert "warn workers" in monitoring.health(checks) and all(it["ok"] for it in checks)
         assert all(task[:8] in anna.context.warnings[-1] for task in tasks)
-
-
-async def test_a_handler_that_strays_into_a_coding_project_is_warned_and_flagged(tmp_path):
-    async with mesh_of(tmp_path) as mesh:
-        anna, project = mesh.anna, await linked(mesh.anna)
-
-        async def serve(title, end="done", *, where=project, batch=None, **wanted):
-            task = await anna.new(title, under=where, batch=batch)
-            anna.context.warnings.clear()
-            taken = await anna.do("loop_take", "bot", handler=True, **wanted)
-            assert [it["id"] for it in taken["tasks"]] == [task]
-            await anna.do(end, "bot", node=task)
-            return task, len(anna.context.warnings)
-
-        assert (await serve("Complaint", where=None))[1] == 0
-        assert (await serve("On purpose", under=project))[1] == 0
-        stray, warnings = await serve("Add an endpoint")
-        assert warnings == 1 and "under=" in anna.context.warnings[0]
-        assert (await serve("Mapped", batch="reviews"))[1] == 0
-        given_back, _ = await serve("Done by an agent", "release")
-        await anna.do("claim", "agent", node=given_back)
-        await anna.do("done", "agent", node=given_back)
-        (cause,) = (await anna.do("report"))["causes"]
-        assert (cause["code"], cause["needs_person"]) == ("stray_handler", True)
-        assert [task["id"] for task in cause["tasks"]] == [stray]
-        await anna.do("comment", node=stray, text="That is fine.")
-        assert (await anna.do("report"))["causes"] == []

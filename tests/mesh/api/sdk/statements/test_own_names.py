@@ -87,8 +87,9 @@ def test_skills_route_as_any_other(m, jobs):
     assert (m.result(tasks.pop("handler:x")), m.result(unskilled)) == ({}, {})
     assert {it.id for it in m.ready(under=jobs)} == set(tasks.values())
 
-    # A loop that names no skills takes every task.
-    m.serve(lambda task: task.title, under=jobs, until_empty=True)
+    m.serve(lambda task: "unskilled", under=jobs, until_empty=True)
+    assert not list(m.work(under=jobs, until_empty=True))
+    m.serve(lambda task: task.title, under=jobs, skills=None, until_empty=True)
     assert [m.result(it) for it in tasks.values()] == list(tasks)
 
 

@@ -222,7 +222,7 @@ def test_plain_code_that_was_taken_over_still_delivers(until):
         cluster.connect("b") as b,
     ):
         task = a.create("Slow")
-        threading.Thread(target=a.serve, args=[slow], daemon=True).start()
+        threading.Thread(target=a.serve, args=[slow], kwargs={"under": "/"}, daemon=True).start()
         assert a.result(task, timeout_s=60) == "from a"
 
 
@@ -233,8 +233,8 @@ def test_both_sides_of_a_partition_work_and_one_result_stands():
         task = a.create("Twice")
         cluster.converge()
         cluster.partition("a")
-        a.serve(lambda _: "a", until_empty=True)
-        b.serve(lambda _: "b", until_empty=True)
+        a.serve(lambda _: "a", under="/", until_empty=True)
+        b.serve(lambda _: "b", under="/", until_empty=True)
         assert (a.result(task), b.result(task)) == ("a", "b")
         cluster.heal()
         cluster.converge()

@@ -382,7 +382,11 @@ def test_a_handler_on_a_file_may_submit_to_a_mesh_and_back(m, jobs, tmp_path):
     """A `key` makes `create` repeatable, on a mesh and on a file."""
     with mesh.connect(f"sqlite:{tmp_path / 'tasks.db'}") as file:
         file.create("In the file", set={"max_retries": 0})
-        file.serve(lambda it: m.create("Copy", under=jobs, key=it.id, input=1).id, until_empty=True)
+        file.serve(
+            lambda it: m.create("Copy", under=jobs, key=it.id, input=1).id,
+            under="/",
+            until_empty=True,
+        )
         m.serve(lambda it: file.create("Back", key=it.id, input=2).id, under=jobs, until_empty=True)
         assert [it.status for it in m.list(under=jobs, kind="task")] == ["completed"]
         assert [it.title for it in file.ready()] == ["Back"]

@@ -128,7 +128,7 @@ def test_an_import_restores_the_inputs_of_an_export(m, jobs, command, tmp_path):
         (later,) = other.list(text="Later")
         assert later.stage == "waiting"
         other.cancel(later)
-        other.serve(lambda task: seen.update({task.title: task.input}), until_empty=True)
+        other.serve(lambda task: seen.update({task.title: task.input}), under="/", until_empty=True)
     assert seen == {f"Review {number}": value for number, value in enumerate(inputs)}
 
 
