@@ -20,6 +20,7 @@ from crdt.hlc import pack
 from mesh.channel import ChannelError
 from mesh.core.effects import Effect
 from mesh.core.inputs import Address
+from mesh.core.version import SOFTWARE
 from mesh.core.writes import SetRegister
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Get, Hello, Push, Range, Roots, Rows
@@ -176,5 +177,5 @@ def _hello(node: Node) -> bytes:
     # With another authority root, the node would take no pushed data before the peer's rows.
     auth_root, _ = node.replica.port.roots()
     return encode_message(
-        Hello(1, 1, 0, "bad", 1, auth_root, bytes(32), (None, None), (), "", wall_ms())
+        Hello(1, 1, 0, SOFTWARE, 1, auth_root, bytes(32), (None, None), (), "", wall_ms())
     )

@@ -18,6 +18,7 @@ from capability.ids import root_worknode
 from capability.keys import SeedSigner
 from mesh.core.effects import Connect, Effect, Persist, Reply, Send
 from mesh.core.inputs import EVENTUAL, LOCAL, DialFailed, Found, LinkOpened, Now, Received, Submit
+from mesh.core.version import SOFTWARE
 from mesh.core.writes import Append, Create, SetRegister
 from mesh.engine.engine import Engine, EngineConfig
 from mesh.engine.wire import encode_message
@@ -46,7 +47,7 @@ def linked(engine: Engine, peer: bytes, now: Now) -> None:
     """Open a link on which the peer sends its hello and nothing more."""
     engine.handle(LinkOpened(1, peer, False, None, b"h" * 32), now)
     roots = engine.replica.port.roots()
-    hello = Hello(1, 1, 0, "test", 1, *roots, (None, None), (), "", TODAY_MS)
+    hello = Hello(1, 1, 0, SOFTWARE, 1, *roots, (None, None), (), "", TODAY_MS)
     engine.handle(Received(1, encode_message(hello)), now)
     assert engine.links[1].hello is not None
 

@@ -28,6 +28,7 @@ from capability.keys import SeedSigner
 from mesh.channel import Channel, Closed
 from mesh.channel import Message as Data
 from mesh.core.limits import BEAT_MS, MESSAGE_BYTES_MAX
+from mesh.core.version import SOFTWARE
 from mesh.engine import hello
 from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.broadcast import batches
@@ -174,7 +175,7 @@ class Peers:
         stream, channel = await trio.open_tcp_stream(*address), keys.channel(outbound=True)
         await run_handshake(stream, channel, keys, expected=None)
         link, root = _Link(signer.public, stream, channel), bytes(32)
-        features = (hello.PROTO_MIN, hello.PROTO_MAX, hello.FEATURES, "bench", hello.RULES_VERSION)
+        features = (hello.PROTO_MIN, hello.PROTO_MAX, hello.FEATURES, SOFTWARE, hello.RULES_VERSION)
         link.send(Hello(*features, root, root, (None, None), (), "", wall_ms()))
         self._nursery.start_soon(link.write)
         self._nursery.start_soon(link.ping)
