@@ -964,8 +964,9 @@ def _record(name, write, answers):
 
 def main():
     SAMPLES.mkdir(exist_ok=True)
-    for surface in HERE.glob("*/surface.json"):
-        surface.unlink()
+    for earlier in (*HERE.glob("*/surface.json"), *HERE.glob("*/withdrawn.toml")):
+        earlier.unlink()
+    (SAMPLES / "withdrawn.toml").touch()
     # The samples contain the path of the release's code.
     release.RELEASES = RECORDED_IN.with_name("releases")
     # The home stores the environment of the processes that it supervises.
