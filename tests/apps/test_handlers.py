@@ -84,7 +84,7 @@ def test_a_worker_leaves_what_it_has_no_code_for_and_other_loops_keep_away(shop)
 
 def test_a_users_own_skill_of_that_form_stays_an_ordinary_skill(shop):
     task = shop.m.create("Old", set={"skills": "handler:old"})
-    shop.m.serve(lambda task: "done", under="/", until_empty=True)
+    shop.m.serve(lambda task: "done", under="/", skills=None, until_empty=True)
 
     assert shop.m.result(task) == "done"
     assert "handler" not in shop.m.show(task)

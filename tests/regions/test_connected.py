@@ -44,7 +44,7 @@ def test_no_task_is_left_to_a_worker_that_would_not_take_it_now():
     with regional() as scene:
         scene.m.create("Other", kind="swarm")
         scene.serve("paris", under="/Other")
-        scene.serve("ohio")
+        scene.serve("ohio", skills=None)
         scene.cluster.sleep(3)
         assert starts_at_once("serves another swarm")
         scene.serve("paris", skills=["ocr"], jobs=1)

@@ -21,6 +21,7 @@ _MASKS = (
     (re.compile(r"\b[0-9a-f]{12}\b"), "<run>"),
     (re.compile(r"python-\d+([ :][\d:]+)?|^\d+-\d+$"), "<worker>"),
     (re.compile(r"/[^ ]*/mesh-\w+"), "<folder>"),
+    (re.compile(r"--question \w+"), "--question <id>"),
 )
 #: The places whose values depend on the machine, or on the moment at which a call is made.
 _NOISE = [
