@@ -11,7 +11,7 @@ const DAY_S = 86_400;
 let edited;
 
 export function drawLimits() {
-  const isPaused = background('stopped', 'show', { node: '/' })?.fields.agents_max === 0;
+  const isPaused = background('stopped', 'show', { node: '/' })?.status === 'paused';
   draw(document.getElementById('limits'), [
     button('', 'openBudget', 'Budget'),
     // After a plain pause, runs are still there to be stopped.
