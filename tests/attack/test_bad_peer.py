@@ -82,15 +82,15 @@ def messages(signer: SeedSigner, mesh: Mesh, leaf: bytes, victim: bytes) -> list
     ]
 
 
-async def flood(address: Address, keys: ChannelKeys, hello: bytes, payloads: list[bytes]) -> None:
+async def flood(node: Node, keys: ChannelKeys, payloads: list[bytes]) -> None:
     """Send *payloads* as a member, end each round with undecodable bytes, and repeat forever."""
     while True:
         stream = None
         try:
-            stream = await tcp.dial(address)
+            stream = await tcp.dial(node.listen_addresses[0])
             channel = keys.channel(outbound=True)
             await run_handshake(stream, channel, keys, expected=None)
-            for data in (hello, *payloads, *payloads):
+            for data in (_hello(node), *payloads, *payloads):
                 channel.send(data)
                 channel.ping(os.urandom(8))
                 with trio.move_on_after(1.0):
@@ -150,12 +150,11 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
         keys = ChannelKeys.create(signer, alpha.mesh_id)
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
             await converge(alpha, beta)
-            hello = _hello(alpha)
             before = own_peak_memory() >> 10
             payloads = messages(signer, mesh, leaf, alpha.node_key)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(garbage, address)
-                nursery.start_soon(flood, address, keys, hello, payloads)
+                nursery.start_soon(flood, alpha, keys, payloads)
                 waited = []
                 # Wait until the attack has got through: entries signed by Mal are stored.
                 while len(waited) < WRITES or stored_count(alpha, signer.public) <= 10:

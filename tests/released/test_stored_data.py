@@ -112,6 +112,13 @@ def corrected(release, results):
     for trigger in results.get("trigger_list", ()):
         if release == "0.10.0" and trigger["title"] == "digest":
             trigger.update(next=None, problem=HELD_DIGEST)
+    # A majority names no older members.
+    results = json.loads(json.dumps(results).replace(', "older": []', ""))
+    # An attached file stays as long as its task.
+    for files in (it for query, it in results.items() if query.startswith("file_list ")):
+        for file in files:
+            if file["role"] == "file":
+                file["expires_at"] = None
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.

@@ -69,4 +69,7 @@ def test_task_transitions_have_their_own_events() -> None:
     events.note(Op(ops.OP_RESULT, 0, ONE, (), ops.Result(1, ok=False, value=None)))
     events.note(Op(ops.OP_RELEASE, 0, ONE, (), ops.Release(())))
     reported = [(event.type, event.data) for event in events.drafts()]
-    assert reported == [("task.claimed", 1), ("task.failed", 1), ("task.released", ())]
+    assert reported == [
+        *(("task.claimed", 1), ("task.failed", 1), ("task.released", ())),
+        ("node.updated", ("status",)),
+    ]
