@@ -63,6 +63,10 @@ FIELD_ALIASES: Final = {
 #: The similarity from which a name is taken for a typo of another. A guess: `prioriy` and
 #: `priority` have 0.93, `size` and `title` 0.44.
 _TYPO_SIMILARITY: Final = 0.75
+#: From this similarity to a name of this length, a name is hardly a word of its own. Guesses:
+#: `max_retires` and `max_retries` have 0.91, but so have `block` and the shorter `blocks`.
+_MISSPELLING_SIMILARITY: Final = 0.9
+_MISSPELLING_CHARACTERS_MIN: Final = 8
 
 
 def as_choice(text: str) -> str:
@@ -108,6 +112,12 @@ def nearest(name: str, known: Sequence[str]) -> str | None:
         return by_word[canonical]
     matches = difflib.get_close_matches(word, by_word, n=1, cutoff=_TYPO_SIMILARITY)
     return by_word[matches[0]] if matches else None
+
+
+def is_misspelling(name: str, known: str) -> bool:
+    """Whether *name* can only be meant as *known*. A synonym may be a user's own field."""
+    similarity = difflib.SequenceMatcher(None, as_choice(name), known).ratio()
+    return len(known) >= _MISSPELLING_CHARACTERS_MIN and similarity >= _MISSPELLING_SIMILARITY
 
 
 def composed(text: str) -> str:

@@ -42,11 +42,11 @@ def test_long_result_is_summarized_and_its_location_shown(founded: Machine) -> N
 
 
 def test_field_name_from_another_tool_gets_a_warning(founded: Machine) -> None:
-    created = founded.run("create", "Fix it", "--set", "tags=2030-01-02", "--json")
+    created = founded.run("create", "Fix it", "--set", "due_by=2030-01-02", "--json")
     envelope = json.loads(created.stdout)
-    assert envelope["data"]["fields"]["tags"] == "2030-01-02"
+    assert envelope["data"]["fields"]["due_by"] == "2030-01-02"
     (warning,) = envelope["warnings"]
-    assert "did you mean labels?" in warning
+    assert "did you mean due?" in warning
     assert f"mesh: warning: {warning}" in created.stderr
 
 

@@ -33,7 +33,7 @@ def test_other_ways_to_write_a_minute_are_accepted(m, jobs, period):
     assert m.ask("budget_show", node=jobs)[0]["period_s"] == 60
 
 
-@pytest.mark.parametrize("name", ["max_retires", "Not_Before", "deadline", "blocked_by"])
+@pytest.mark.parametrize("name", ["max_retires", "Not_Before", "prioriy", "depend_on"])
 def test_a_misspelt_setting_is_refused(m, jobs, name):
     task = m.create("Payment", under=jobs)
     calls = (
@@ -46,6 +46,11 @@ def test_a_misspelt_setting_is_refused(m, jobs, name):
         with pytest.raises(mesh.UsageError, match="no field"):
             call(name)
         call(f"new:{name}")
+
+
+@pytest.mark.parametrize("name", ["lock", "block", "deadline", "regions"])
+def test_a_field_that_only_resembles_a_setting_is_the_users_own(m, jobs, name):
+    assert m.create("Payment", under=jobs, set={name: 1}).fields[name] == 1
 
 
 @pytest.fixture
