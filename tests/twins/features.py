@@ -139,6 +139,7 @@ class Restart(Feature):
             "The address is claimed once more, to take the result",
             "events.task.claimed.* events.task.released.*",
         ),
+        MayDiffer("A restart is a call of its own", "metrics.*steps_restart*"),
         MayDiffer(
             "A cluster's verdict names the part",
             "verdict.calls.task verdict.runs.task verdict.waited.*asking*",
@@ -355,6 +356,7 @@ class Repairs(Feature):
             "The repair and the copied steps are on record",
             "log.* history.* audit.entries.* steps_load.* metrics.*redrive*",
         ),
+        MayDiffer("A question's key names the repair that it follows", "*.fields.comments.step"),
     )
     stage = "failed"
 

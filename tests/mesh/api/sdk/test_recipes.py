@@ -210,8 +210,9 @@ def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_pa
             output = []
             reply = client.execute_interactive(cell, timeout=120, output_hook=output.append)
             assert reply["content"]["status"] == "ok", reply["content"]
-            assert [it["content"] for it in output if it["msg_type"] == "stream"] == []
+            printed.extend(it["content"]["text"] for it in output if it["msg_type"] == "stream")
 
+    printed = []
     client.wait_for_ready(120)
     run(ON_LOOPBACK, first, first)
     client.execute("list(m.map(['unserved']))", stop_on_error=False)
@@ -223,6 +224,8 @@ def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_pa
     manager.restart_kernel(now=True)
     client.wait_for_ready(120)
     run(ON_LOOPBACK, first.replace("len(", "-len("), second, check, "stack.close()")
+    [notice] = printed
+    assert "recovery code" in notice
 
 
 def test_the_processes_of_a_web_server_share_their_tasks(tmp_path, monkeypatch):

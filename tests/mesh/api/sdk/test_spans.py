@@ -252,7 +252,7 @@ def test_a_task_file_carries_the_context(spans, tmp_path):
     with mesh.connect(f"sqlite:///{tmp_path}/tasks.db") as m:
         m.create("Task", input=1)
         m.serve(lambda task: 1, under="/", until_empty=True)
-    assert spans.ancestry(spans.named("process")[0]) == ["send", "process"]
+    assert spans.ancestry(spans.named("process")[0]) == ["send", "process /"]
 
 
 @pytest.mark.parametrize("disabled", ["mesh", "redis, mesh", "*"])

@@ -94,7 +94,7 @@ def test_a_retry_reads_the_page_that_was_skipped(m, jobs, is_one_buffer):
         return texts
 
     created = m.create("Contract", under=jobs, retries=1)
-    serve(m, handler, created)
+    serve(m, handler, created, replay=False)
     assert m.result(created) == [0, 1, 2]
     assert reader.pages == [0, 1, 2, 0]
 

@@ -138,6 +138,6 @@ def test_a_swallowed_refusal_flags_the_task(m, task, caplog, refused):
     async def handler(run):
         await asyncio.gather(*(search(run, term) for term in "AB"))
 
-    serve(m, handler, task)
+    serve(m, handler, task, replay=False)
     assert (m.show(task).stage, flags(m, task)) == ("done", ["steps_mixed"])
     assert "has caught this refusal" in caplog.text
