@@ -24,6 +24,8 @@ HARNESS = (
 HARNESS_NAMES = {"_has_children", "_is_node_of", "is_process_of"}
 #: The same for these markers. With any of them, a test still runs in CI.
 HARNESS_MARKERS = ("pytest.mark.full", "pytest.mark.new_interpreter", "pytest.mark.quick")
+#: The start of the name of a fixture that `accepted.toml` adds, which today's tree cannot have.
+ADDED_FIXTURE = "_accepted_"
 #: A test is the same after a name that it imports has moved within one of these packages.
 MOVABLE = ("mesh.", "tests.")
 #: Here, only fixtures matter to what a test checks. The rest chooses plugins, profiles and seeds.
@@ -73,7 +75,8 @@ def _lost(old, new, path):
         lost -= _gained(old, new)
     if path == MAIN_CONFTEST:
         lost = {statement for statement in lost if "fixture'" in statement.code}
-    return {statement.name for statement in lost} - HARNESS_NAMES
+    names = {statement.name for statement in lost} - HARNESS_NAMES
+    return {name for name in names if not name.startswith(ADDED_FIXTURE)}
 
 
 @cache

@@ -181,6 +181,12 @@ def item_in_an_object(task):
         task.step("pay", lambda row: record(row.order), Row(order))
 
 
+@pytest.mark.full
+def test_an_item_in_an_object_is_refused_even_without_an_interruption():
+    straight, *_ = outcomes(item_in_an_object).values()
+    assert "not compared between runs" in str(straight)
+
+
 def item_in_a_closure(task):
     for order in unpaid():
         task.step("pay", lambda: record(order))  # noqa: B023 - it is called at once
@@ -231,7 +237,6 @@ def errors_raised_later(task):
 @pytest.mark.parametrize(
     ("handler", "error"),
     [
-        (item_in_an_object, None),
         (item_in_a_closure, None),
         (shrinking_list, None),
         (variable_set_in_a_step, None),
