@@ -20,4 +20,4 @@ def test_an_older_node_carries_the_context_and_stores_the_steps(tmp_path, spans)
             )
         converge(new, old)
         assert m.result(task) == 1
-    assert spans.ancestry(spans.named("abs")[0]) == ["send", "process", "abs"]
+    assert spans.ancestry(spans.named("abs")[0]) == ["send", "process /", "abs"]
