@@ -115,8 +115,10 @@ def corrected(release, results):
     # A majority names no older members.
     results = json.loads(json.dumps(results).replace(', "older": []', ""))
     # An attached file stays as long as its task.
-    for files in (it for query, it in results.items() if query.startswith("file_list ")):
-        for file in files:
+    for query, result in results.items():
+        is_shown = query.startswith("show ")
+        files = result if query.startswith("file_list ") else is_shown and result.get("files")
+        for file in files or ():
             if file["role"] == "file":
                 file["expires_at"] = None
     if release in SINCE_0_6:
