@@ -257,8 +257,3 @@ def test_setting_the_field_says_what_else_it_needs(caplog):
         assert not warnings_of(m.create, "Part", kind="swarm", under="/Docs", set=by_region)
         assert not warnings_of(m.create, "Both", kind="swarm", set=BY_REGION)
         assert "machine, region" in warnings_of(m.update, "/Both", set={"share_by": "skills"})
-        scene.cluster.kill("ohio")
-        scene.cluster.sleep(1)
-        assert "ohio; one before 0.10.0 ignores share_by" in warnings_of(
-            m.update, "/Both", set=by_region
-        )

@@ -9,7 +9,7 @@ from tests.regions.scene import THREE, regional
 pytestmark = pytest.mark.full
 
 
-@pytest.mark.parametrize("under", ["/Docs", None])
+@pytest.mark.parametrize("under", ["/Docs", "/"])
 def test_a_region_with_idle_workers_runs_its_own_tasks_and_a_burst_is_shared(under):
     with regional(THREE) as scene:
         scene.serve(*THREE, under=under)
