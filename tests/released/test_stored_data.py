@@ -100,6 +100,16 @@ def drop_displaced(released, causes):
         assert len(gained) <= sum(task["batch"] is not None for task in cause["tasks"])
 
 
+def keep_attached_files(results):
+    """An attached file now stays as long as its task."""
+    for query, result in results.items():
+        is_shown = query.startswith("show ")
+        files = result if query.startswith("file_list ") else is_shown and result.get("files")
+        for file in files or ():
+            if file["role"] == "file":
+                file["expires_at"] = None
+
+
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
     # The task that was finished despite its cancellation has no commit to show or revert.
@@ -114,13 +124,7 @@ def corrected(release, results):
             trigger.update(next=None, problem=HELD_DIGEST)
     # A majority names no older members.
     results = json.loads(json.dumps(results).replace(', "older": []', ""))
-    # An attached file stays as long as its task.
-    for query, result in results.items():
-        is_shown = query.startswith("show ")
-        files = result if query.startswith("file_list ") else is_shown and result.get("files")
-        for file in files or ():
-            if file["role"] == "file":
-                file["expires_at"] = None
+    keep_attached_files(results)
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.
