@@ -1,4 +1,4 @@
-"""Durations as text: exact for what somebody has set, and rounded for what was measured."""
+"""Durations as text: exact for a setting, and rounded for a measurement."""
 
 from typing import Final
 

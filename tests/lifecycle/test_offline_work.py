@@ -99,7 +99,7 @@ async def undone(scene, target):
     named = None
     for task in tasks - set(map(id_text, scene.bo.tasks.open())):
         shown = await scene.bo.call("show", node=task, answer="full")
-        # Whoever ends a task by its name has decided about it. The edit stays, as checked below.
+        # A person who ends a task by its name has decided. The edit stays, as checked below.
         if task == target and not shown["archived"]:
             continue
         named = await scene.named() if named is None else named

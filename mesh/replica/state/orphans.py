@@ -191,7 +191,7 @@ class OrphanIndex:
             return True
         if (archived := self._entry_of(archiving)) is None:
             return False
-        # Whoever knowingly moves an item into the archive archives it, too.
+        # A move into the archive by an author who has seen the archiving is an archiving too.
         moved = filter(None, map(self._entry_of, inner))
         hidings = [archived, *(it for it in moved if self._has_seen(it, archived))]
         return any(

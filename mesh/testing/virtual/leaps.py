@@ -3,7 +3,7 @@ How far the wall clocks of an idle mesh may leap, without changing what runs.
 
 The nodes and the SDK have hundreds of timers, and most follow the monotonic clock, which no leap
 moves. So this module does not list them. It asks each open task why it is not running, and the
-clocks may leap only over a wait that is known to last: until a wall time, or until somebody writes.
+clocks may leap only over a wait that is known to last: until a wall time, or until a write.
 Any other wait passes second by second. A timer that nobody has thought of here thus makes a
 simulation slower, but not wrong.
 """
