@@ -82,7 +82,7 @@ class Nemesis:
         await asyncio.gather(*(kill(host, dice.uniform(1, 20)) for host in free))
 
     async def interrupt(self, dice: Random) -> None:
-        """End a host in the middle of an exclusive task, which outlasts a worker's grace."""
+        """End a host in the middle of an exclusive task, which outlasts the shorter grace."""
         key = f"interrupted{next(self._numbers)}"
         self.lab.spawn(self.users.submit(key, "exclusive", seconds=15))
         for _ in range(30):

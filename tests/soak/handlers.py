@@ -11,14 +11,14 @@ from typing import Any
 
 from mesh import MeshError
 from tests.judging.programs import Job, Worker, content
-from tests.soak.service import ASYNC, COMMANDS, JOBS, THREADS, WORK
+from tests.soak.service import ASYNC, COMMANDS, JOBS, REGIONS, THREADS, WORK
 
-#: Longer than any one step, and shorter than some runs.
-GRACE_S = 5
+#: The hosts of one region have the default grace. This one is shorter than some runs.
+OPTIONS_BY_REGION = {"eu": {}, "us": {"grace": 5}}
 
 
-async def serve(session: Any, worker: Worker) -> None:
-    loop = partial(session.serve, jobs=JOBS, grace=GRACE_S)
+async def serve(session: Any, worker: Worker, host: str) -> None:
+    loop = partial(session.serve, jobs=JOBS, **OPTIONS_BY_REGION[REGIONS[host]])
     await asyncio.gather(
         loop(worker.handle, under=ASYNC), loop(worker.handle_in_thread, under=THREADS)
     )

@@ -48,7 +48,7 @@ class Program:
             self._spawn(self._note_stalls())
             self._spawn(self._take_calls(client))
             print(json.dumps({"id": READY}), flush=True)
-            await serve(session, Worker(self.ledger, self.settings["life"]))
+            await serve(session, Worker(self.ledger, self.settings["life"]), self.settings["host"])
 
     def _open_session(self) -> Any:
         node = self.settings.get("node")

@@ -120,7 +120,7 @@ class VirtualHost(Host):
             self._served = client, asyncio.get_running_loop()
             ledger = self._ledger.stamped(host=self.name, life=self.life)
             try:
-                await serve(session, Worker(ledger, self.life))
+                await serve(session, Worker(ledger, self.life), self.name)
             except MeshError:
                 self._note_death(last_words=traceback.format_exc()[-500:])
             await asyncio.sleep(RESTART_DELAY_S)

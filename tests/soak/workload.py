@@ -215,7 +215,7 @@ class Users:
             # Only a task without a key is exclusive. A repeated call would make a second task.
             host = await self.service.client(dice)
             with suppress(CallFailed):
-                return [(host, await host.call("create", key, under=parent, input=job, retries=3))]
+                return [(host, await host.call("create", key, under=parent, input=job))]
             return []
         copies = 2 if dice.random() < 0.15 else 1
         calls = [
@@ -334,9 +334,7 @@ class Users:
     async def _raise_budget(self, by_usd: float) -> None:
         self._limit_usd = round(self._limit_usd + by_usd, 2)
         self.note("limit", usd=self._limit_usd)
-        await self.service.ask_founder(
-            "set_budget", PAID, cost=self._limit_usd, per=BUDGET_PERIOD, hard=True
-        )
+        await self.service.ask_founder("set_budget", PAID, cost=self._limit_usd, per=BUDGET_PERIOD)
 
     async def _prune(self) -> None:
         while await self.service.pause(PRUNE_PERIOD_S):

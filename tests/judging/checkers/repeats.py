@@ -147,6 +147,16 @@ def _effects(history: History) -> dict[tuple[str, str], list[Line]]:
     return effects
 
 
+def _is_retried_unasked(history: History, earlier: Run, run: Run) -> bool:
+    if earlier.outcome != "RuntimeError" or history.tasks.get(run.key, {}).get("retries") != 0:
+        return False
+    repairs = ("redrive", "fresh", "reopen", "rewind")
+    return not (
+        history.decisions(run.key, *repairs, since=earlier.start, until=run.start)
+        or any(it.get("key") == run.key and earlier.end <= it["t"] for it in history["by_hand"])
+    )
+
+
 @checker
 def exclusive_tasks(history: History) -> Findings:
     """No fault excuses these."""
@@ -156,6 +166,8 @@ def exclusive_tasks(history: History) -> Findings:
             if run.start < earlier.end and not _was_stopped(history, earlier, run.start):
                 at = history.at(run.start)
                 yield Finding(f"{key} is held by {earlier.name} and {run.name} at {at}")
+            if _is_retried_unasked(history, earlier, run):
+                yield Finding(f"{key} has no retries, but {run.name} retries {earlier.name}")
     for (key, step), effects in _effects(history).items():
         by_hand = [it["t"] for it in history["by_hand"] if it.get("key") == key]
         for first, second in itertools.pairwise(effects if key in exclusive else ()):

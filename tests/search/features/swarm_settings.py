@@ -50,7 +50,7 @@ class Budget(Feature):
     def _allow(self, calls, **options):
         usd = round(calls * CALL_USD, 2)
         self.world.note("limit", usd=usd)
-        self.world.founder.set_budget(SWARM, cost=usd, hard=True, **options)
+        self.world.founder.set_budget(SWARM, cost=usd, **options)
 
 
 class Rate(Feature):

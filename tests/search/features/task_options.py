@@ -89,7 +89,22 @@ class Exclusive(Feature):
     def prepare(self, task):
         if task.key in self.settings and "is_gated" not in task.facts:
             task.options["under"] = self._swarm
-            task.options["set"]["max_retries"] = 3
+            task.facts["retries"] = 0
             # An exclusive task cannot restart, and no budget stops its run.
             program = [it for it in task.job["program"] if it != ["restart"]]
             task.job |= {"type": "exclusive", "program": program, "is_paid": False}
+
+
+class ExclusiveRetries(Feature):
+    """Without it, an exclusive task has its default of no retries."""
+
+    chance = 0.5
+    needs = "Exclusive"
+
+    @staticmethod
+    def draw(dice, scenario):
+        return 3
+
+    def prepare(self, task):
+        if task.job["type"] == "exclusive":
+            task.options["set"]["max_retries"] = task.facts["retries"] = self.settings
