@@ -90,8 +90,8 @@ class Exclusive(Feature):
         if task.key in self.settings and "is_gated" not in task.facts:
             task.options["under"] = self._swarm
             task.facts["retries"] = 0
-            # An exclusive task cannot restart, and no budget stops its run.
-            program = [it for it in task.job["program"] if it != ["restart"]]
+            # It can have neither a restart nor a subtask with a key, and no budget stops its run.
+            program = [it for it in task.job["program"] if it[0] not in {"restart", "subtask"}]
             task.job |= {"type": "exclusive", "program": program, "is_paid": False}
 
 
