@@ -107,6 +107,18 @@ def test_a_result_that_beats_a_repair_keeps_its_items():
 
 
 @pytest.mark.full
+def test_a_result_that_beats_a_reopening_has_read_its_message():
+    """The side that reopens the task lacks the message, so its later run waits for that."""
+    events = [(3, "send", "a"), (8, "cancel", "b"), (9, "rewind", "a"), (10, "reopen", "b")]
+    found = scenario([["receive", None], ["step", 0]], events, Regions={"T0": "eu"})
+    found["events"] = [event_of(1, "split", "b"), *found["events"], event_of(14, "heal", "b")]
+    outcome = play(found)
+    assert outcome.violations == []
+    [final] = outcome.history["final"]
+    assert final["got"] and "unread_message" not in final["flags"]
+
+
+@pytest.mark.full
 def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
     child = [["step", 0], ["step", 0], ["sleep", 2], ["step", 0]]
     features = {"Budget": {"calls": 8, "calls_per_task": None}}
