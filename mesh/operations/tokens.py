@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
@@ -28,6 +29,15 @@ _PREFIX: Final = "mesh_"
 #: Name prefixes of the web UI's single-use sign-in codes, and of its browsers' tokens.
 CODE_PREFIX: Final = "code-"
 PAGE_PREFIX: Final = "page-"
+_BROWSER_NAME: Final = re.compile(f"({CODE_PREFIX}|{PAGE_PREFIX})[0-9a-f]{{6}}")
+
+
+def browser_name(prefix: str) -> str:
+    return prefix + secrets.token_hex(3)
+
+
+def is_browser_name(name: str) -> bool:
+    return _BROWSER_NAME.fullmatch(name) is not None
 
 
 @frozen
@@ -47,7 +57,12 @@ class Token:
     @property
     def is_browser(self) -> bool:
         """Whether the token was issued to a browser by `mesh ui`, and so acts as the local user."""
-        return self.name.startswith((CODE_PREFIX, PAGE_PREFIX))
+        return is_browser_name(self.name)
+
+    @property
+    def is_code(self) -> bool:
+        """Whether it is a browser's single-use code for signing in."""
+        return self.is_browser and self.name.startswith(CODE_PREFIX)
 
     @property
     def is_revoked(self) -> bool:

@@ -17,7 +17,15 @@ from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.access import MAY
 from mesh.operations.token_scope import tokens_of
-from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unknown
+from mesh.operations.tokens import (
+    CODE_PREFIX,
+    PAGE_PREFIX,
+    Token,
+    Tokens,
+    browser_name,
+    is_browser_name,
+    unknown,
+)
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
@@ -74,8 +82,8 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
         )
     now_ms = context.node.now().wall_ms
     name = args["name"] or f"token-{secrets.token_hex(3)}"
-    if name.startswith((CODE_PREFIX, PAGE_PREFIX)):
-        context.warn(f"a token named {name!r} is treated as a browser's: it acts as a person")
+    if is_browser_name(name):
+        raise UsageError(f"a name such as {name!r} is for browsers", hint="choose another name")
     session = args["as"] or name
     under = args["under"] and resolve(context.node.replica, args["under"])
     if under:
@@ -152,7 +160,7 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
     url = await context.web()
     now_ms = context.node.now().wall_ms
     code, token = Tokens.of(context.node.home.path).create(
-        f"{CODE_PREFIX}{secrets.token_hex(3)}",
+        browser_name(CODE_PREFIX),
         session=context.session or BROWSER_SESSION,
         may=(SIGN_IN_PERMISSION,),
         now_ms=now_ms,
@@ -171,11 +179,11 @@ def exchange_code(tokens: Tokens, code: Token, now_ms: int) -> str:
     Raises NotFound if the code was already used, or BackPressure if there are too many tokens.
     """
     tokens.revoke(code.name, now_ms)
-    browser_tokens = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
+    browser_tokens = [it for it in tokens.valid(now_ms) if it.is_browser and not it.is_code]
     for token in browser_tokens[: 1 - BROWSER_TOKENS_MAX]:
         tokens.revoke(token.name, now_ms)
     secret, _ = tokens.create(
-        f"{PAGE_PREFIX}{secrets.token_hex(3)}",
+        browser_name(PAGE_PREFIX),
         session=code.session,
         may=("work",),
         now_ms=now_ms,

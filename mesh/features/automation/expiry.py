@@ -30,7 +30,7 @@ from mesh.operations.context import Context
 from mesh.operations.revoked_tokens import revocation_writes, revoked_among
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
-from mesh.operations.tokens import CODE_PREFIX, Token
+from mesh.operations.tokens import Token
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import STATUS
@@ -122,7 +122,7 @@ async def clean_up(node: Node) -> None:
 
 async def _record_revocation(node: Node, token: Token) -> None:
     # Each sign-in revokes a code, which would have lasted only minutes.
-    if not token.is_revoked or token.name.startswith(CODE_PREFIX) or revoked_among(node, [token]):
+    if not token.is_revoked or token.is_code or revoked_among(node, [token]):
         return
     profile = agent_writes(node.replica, "", "", node_name=node.name, region="")
     with suppress(Denied):

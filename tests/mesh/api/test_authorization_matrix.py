@@ -41,7 +41,7 @@ from tests.mesh.api.generated_calls import (
     tool_calls,
 )
 from tests.mesh.api.http.sites import Site
-from tests.mesh.features.members import LOOPBACK, Member, Members, mesh_of
+from tests.mesh.features.members import LOOPBACK, Member, Members, browser_secret, mesh_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
@@ -50,7 +50,7 @@ TOKENS: dict[str, dict[str, Any]] = {
     "work token": {"may": ["work"]},
     "all token": {"may": ["all"]},
     "single-operation token": {"may": ["update", "move", "done", "trigger_pause", "mcp"]},
-    "browser token": {"name": "page-1"},
+    "browser token": {},
     "confined token": {"under": "/inside"},
     "confined all token": {"under": "/inside", "may": ["all"]},
     "confined read token": {"under": "/inside", "may": ["read"]},
@@ -124,7 +124,10 @@ async def open_scenario(folder: Path, caller: str) -> AsyncIterator[Scenario]:
         await anna.do("voters_add", who="anna")
         node = await members.join("bob", role=caller) if caller in BUILT_IN_ROLES else anna
         options = TOKENS.get(caller, {"may": ["all"]})
-        secret = (await node.do("token_create", **options, **{"as": "caller"}))["token"]
+        if caller == "browser token":
+            secret = browser_secret(node.node, "caller")
+        else:
+            secret = (await node.do("token_create", **options, **{"as": "caller"}))["token"]
         web, stop = await tcp.bind(LOOPBACK), trio.Event()
         with bind_socket(node.node.home) as listener:
             nursery.start_soon(serve, node.node, listener, stop, web)

@@ -10,12 +10,14 @@ from typing import Any
 import trio
 from attrs import define, evolve, field
 
+from mesh.api.http.token_handlers import BROWSER_TOKEN_MS
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import init_mesh, prepare_join
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.token_scope import tokens_of
+from mesh.operations.tokens import PAGE_PREFIX, browser_name
 from tests.waiting import until
 
 LOOPBACK = (("127.0.0.1", 0),)
@@ -48,6 +50,14 @@ class Member:
 
     async def titles(self) -> set[str]:
         return {task["title"] for task in await self.do("list")}
+
+
+def browser_secret(node: Node, session: str) -> str:
+    """Return the secret of a token such as the web UI gives to a browser."""
+    now_ms = node.now().wall_ms
+    lifetime = {"now_ms": now_ms, "expires_ms": now_ms + BROWSER_TOKEN_MS}
+    name = browser_name(PAGE_PREFIX)
+    return tokens_of(node).create(name, session=session, may=("work",), **lifetime)[0]
 
 
 @define
