@@ -22,6 +22,7 @@ from crdt.cells import REGISTER
 from mesh.api.embedded import Node
 from mesh.api.sdk.app.invocations import invocations_of
 from mesh.api.sdk.serving import Dispatcher
+from mesh.features.policy.spending import is_hard
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.write.plan import Planner
 from mesh.worknode.declared import handler_of
@@ -74,7 +75,7 @@ class Feature:
         return str(m.create(title, **options).id)
 
     def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
-        m.serve(handler, replay=True, **options)
+        m.serve(handler, **options)
 
     def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
         task.step(name, function)
@@ -431,6 +432,41 @@ class Once(Feature):
         return any(name.startswith("_once_") for _, name, _ in store.worknodes[task].cells)
 
 
+class Lenient(Feature):
+    """Each default of `serve` that guards the steps is off. A sound handler cannot tell."""
+
+    name = "lenient"
+    may_differ = (
+        MayDiffer(
+            "The first step's record has no mark of strictness",
+            "steps_load.is_strict history.value.strict audit.entries.did.value.strict",
+        ),
+    )
+    stage = "failed"
+
+    def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
+        super().serve(m, handler, replay=False, grace=0, **options)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "strict" not in repr(store.cell(task, STEPS))
+
+
+class Budget(Feature):
+    """The swarm has a budget with the default options, which its work does not reach."""
+
+    name = "budget"
+    may_differ = (
+        MayDiffer("The swarm has the budget", "budget_show.* history.*"),
+        MayDiffer("Usage is logged at once, in entries of its own", "audit.entries.*"),
+    )
+
+    def prepare(self, m: Any, swarm: str) -> None:
+        m.set_budget(swarm, cost=1_000)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return is_hard(store, task)
+
+
 PLAIN = Feature()
 FEATURES = (
     Restart(),
@@ -446,4 +482,6 @@ FEATURES = (
     Declared(),
     Majority(),
     Once(),
+    Lenient(),
+    Budget(),
 )
