@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import ssl
 import sys
+import time
 
 import pytest
 
 from cli.client.invoke import arguments_of
 from cli.commands.join import _timeout_error
+from mesh.core.errors import UsageError
 from mesh.observe.processes import own_memory
 from mesh.operations import local_time
-from mesh.operations.local_time import unknown_zone_warning, zone_name
 from mesh.operations.specs import OPERATIONS
 from mesh.transport.certificates import missing_certificates
 from simulations.memory import own_peak_memory
@@ -20,24 +21,53 @@ from tests.mesh.features.members import mesh_of
 NIGHTLY = {"type": "cron", "when": "0 2 * * *", "create": "Review"}
 
 
+@pytest.fixture
+def zone_files(tmp_path, monkeypatch):
+    def set_up(target, variable, offset_s=0):
+        (tmp_path / "localtime").symlink_to(tmp_path / target)
+        monkeypatch.setattr(local_time, "_ZONE", tmp_path / "localtime")
+        monkeypatch.setenv("TZ", variable)
+        for name in ("timezone", "altzone"):
+            monkeypatch.setattr(time, name, offset_s)
+
+    return set_up
+
+
 @pytest.mark.parametrize(
-    ("target", "variable", "name", "cause"),
+    ("target", "variable", "name"),
     [
-        ("share/zoneinfo/Europe/Paris", "", "Europe/Paris", None),
-        ("share/zoneinfo.default/America/Los_Angeles", "", "America/Los_Angeles", None),
-        ("share/zoneinfo/Europe/Paris", "Asia/Tokyo", "Asia/Tokyo", None),
-        ("share/zoneinfo/Europe/Paris", ":/usr/share/zoneinfo/Asia/Tokyo", "Asia/Tokyo", None),
-        ("share/zoneinfo/Etc/UTC", "CET-1CEST", "Etc/UTC", "TZ is 'CET-1CEST'"),
-        ("a-copy", "", "UTC", "is no link to a zone"),
+        ("share/zoneinfo/Europe/Paris", "", "Europe/Paris"),
+        ("share/zoneinfo.default/America/Los_Angeles", "", "America/Los_Angeles"),
+        ("share/zoneinfo/Europe/Paris", "Asia/Tokyo", "Asia/Tokyo"),
+        ("share/zoneinfo/Europe/Paris", ":/usr/share/zoneinfo/Asia/Tokyo", "Asia/Tokyo"),
+        ("share/zoneinfo/Europe/Paris", "UTC0", "UTC"),
+        ("a-copy-of-utc", "", "UTC"),
     ],
 )
-def test_a_zone_is_named_or_warned_of(tmp_path, monkeypatch, *, target, variable, name, cause):
-    (tmp_path / "localtime").symlink_to(tmp_path / target)
-    monkeypatch.setattr(local_time, "_ZONE", tmp_path / "localtime")
-    monkeypatch.setenv("TZ", variable)
-    warning = unknown_zone_warning("--zone")
-    assert zone_name() == name
-    assert warning is None if cause is None else cause in warning
+def test_a_schedule_gets_the_local_zone(zone_files, target, variable, name):
+    zone_files(target, variable)
+    assert arguments_of(OPERATIONS["trigger_add"], NIGHTLY)["zone"] == name
+
+
+@pytest.mark.parametrize(
+    ("target", "variable", "cause"),
+    [("share/zoneinfo/Etc/UTC", "CET-1CEST", "TZ is 'CET-1CEST'"), ("a-copy", "", "is no link")],
+)
+async def test_a_schedule_is_refused_where_the_zone_has_an_offset_but_no_name(
+    tmp_path, zone_files, target, variable, cause
+):
+    zone_files(target, variable, offset_s=-3600)
+    with pytest.raises(UsageError, match=cause):
+        arguments_of(OPERATIONS["trigger_add"], NIGHTLY)
+    assert arguments_of(OPERATIONS["trigger_add"], {**NIGHTLY, "type": "idle"})["zone"] == "UTC"
+    async with mesh_of(tmp_path) as mesh:
+        for name, arguments in {
+            "trigger_add": NIGHTLY,
+            "schedule": {"cron": "@daily", "title": "Review", "key": "review"},
+        }.items():
+            with pytest.raises(UsageError, match=cause):
+                await mesh.anna.do(name, **arguments)
+        assert (await mesh.anna.do("trigger_add", **NIGHTLY, zone="Europe/Berlin"))["next"]
 
 
 async def test_a_corrected_zone_doubles_no_job_and_a_named_zone_adds_one(tmp_path, monkeypatch):

@@ -43,6 +43,12 @@ class UsageError(LocalError):
     exit_code = 2
 
 
+class Mistake(UsageError):
+    """An argument is well-formed, but would not have the effect that its author means."""
+
+    code = "mistake"
+
+
 class NotFound(LocalError):
     """No item, peer or mesh has that name or id."""
 

@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Final
 from zoneinfo import available_timezones
 
+from mesh.core.errors import Mistake
+
 _ZONE: Final = Path("/etc/localtime")
 #: A Mac without a downloaded update of its zones has them in `zoneinfo.default`.
 _ZONE_FOLDER: Final = re.compile(r"/zoneinfo[^/]*/")
@@ -38,19 +40,29 @@ class LocalZone(tzinfo):
 
 def zone_name() -> str:
     """Return the IANA name of the local time zone, such as `Europe/Berlin`; UTC if unknown."""
-    return next(filter(available_timezones().__contains__, _names()), "UTC")
+    return _known_name() or "UTC"
 
 
-def unknown_zone_warning(option: str) -> str | None:
-    """Warn if `zone_name` is only a guess. *option* is how the caller names a zone."""
+def schedule_zone(option: str) -> str:
+    """
+    Return `zone_name` for a schedule whose caller has not named a zone with *option*.
+
+    Raises Mistake if the schedule would not fire at the local time that it names.
+    """
+    if _known_name() is None and (time.timezone or time.altzone):
+        in_variable, _ = _names()
+        cause = f"TZ is {in_variable!r:.60}" if in_variable else f"{_ZONE} is no link to a zone"
+        raise Mistake(
+            f"the name of the local time zone is unknown, since {cause}",
+            hint=f"name a zone such as Europe/Berlin or UTC with {option}",
+        )
+    return zone_name()
+
+
+def _known_name() -> str | None:
     in_variable, in_link = _names()
-    if (in_variable or in_link) in available_timezones():
-        return None
-    cause = f"TZ is {in_variable!r:.60}" if in_variable else f"{_ZONE} is no link to a zone"
-    return (
-        f"the name of the local time zone is unknown, since {cause}, so the schedule uses "
-        f"{zone_name()}; name a zone such as Europe/Berlin with {option}"
-    )
+    name = in_variable or in_link
+    return name if name in available_timezones() else None
 
 
 def _names() -> tuple[str, str]:

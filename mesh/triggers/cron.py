@@ -17,7 +17,7 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from crdt.classes import frozen
-from mesh.core.errors import UsageError
+from mesh.core.errors import Mistake, UsageError
 
 #: All firings missed within this time are caught up, as cron does when the clock jumps ahead. Of
 #: older ones, only the last is.
@@ -93,7 +93,7 @@ def check_steps(schedule: str) -> None:
         for term in text.split(","):
             step = term.partition("/")[2]
             if step.isdecimal() and int(step) > size:
-                raise UsageError(
+                raise Mistake(
                     f"{term!r:.40} matches once {cycle}, not every {int(step)} {unit}, because a "
                     "step starts again with its field",
                     hint="list the times, or use several schedules",

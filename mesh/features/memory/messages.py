@@ -114,7 +114,7 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
 
     Raises:
         NotFound: No recipient has that name, or it is no longer a member.
-        Conflict: It is on machines of the same name, and no single one is known to be alive.
+        Conflict: Several recipients have that name, and no single one is known to be alive.
     """
     node = context.node
     replica = context.node.replica
@@ -161,11 +161,10 @@ def _living(context: Context, text: str, namesakes: list[_Recipient]) -> _Recipi
     # A machine that has just gone still counts as responsive, but no longer as connected.
     best = [one for one in alive if one.machine in connected] or alive or present
     if len(best) > 1:
-        ambiguity = f"the name {text!r:.80} matches {len(best)} recipients"
         choices = ", ".join(f"{one.address} ({one.name})" for one in best[:_NAMESAKES_MAX])
-        if any(one.name == best[0].name and one.machine != best[0].machine for one in best):
-            raise Conflict(ambiguity, hint=f"use one of: {choices}")
-        context.warn(f"{ambiguity}, of which the first is taken: {choices}")
+        raise Conflict(
+            f"the name {text!r:.80} matches {len(best)} recipients", hint=f"use one of: {choices}"
+        )
     if not alive:
         context.warn(f"{best[0].name} is not responding, and gets messages only if it comes back")
     return best[0]

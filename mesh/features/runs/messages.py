@@ -12,7 +12,7 @@ import trio
 from capability.ids import WorknodeId
 from capability.permissions import WRITE
 from crdt.classes import define, field
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Denied, NotFound, Precondition, UsageError
 from mesh.core.json_values import MESSAGE_BYTES_MAX, checked_input, is_same_input
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.args import SendArgs
@@ -119,9 +119,9 @@ def _recipient(context: Context, name: str) -> WorknodeId:
         )
     # Providers' ids can differ in case alone, so the message may be meant for another task.
     if differs_in_case(replica, name, named):
-        context.warn(
-            f"no task has the path {name!r:.200}, so the message is for {path_of(replica, task)}, "
-            "which differs in letter case; to rule that out, send to the task's id"
+        raise NotFound(
+            f"no task has the path {name!r:.200}",
+            hint=f"{path_of(replica, task)} differs in letter case; if you mean it, write it so",
         )
     return task
 

@@ -14,7 +14,7 @@ from attrs import evolve
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
-from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.errors import Mistake, NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Write
 from mesh.features.policy.quotas import check_quota
 from mesh.features.query.listing import parse_context
@@ -156,15 +156,15 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
             hint="pass a JSON array of tasks as the argument, or on standard input with --file -",
         )
     steps = parse_plan(args["plan"])
+    if any("input" in step.fields for step in steps):
+        raise Mistake(
+            "the key `input` would become a custom field, which is not `task.input`",
+            hint="use `mesh create --input JSON` or m.map; for your own field, write new:input",
+        )
     replica = context.node.replica
     root = context.subtree(args["under"])
     ids, writes = await compose_batch(context, root, steps)
     await context.submit(writes)
-    if any("input" in step.fields for step in steps):
-        context.warn(
-            "the key `input` has become a custom field, which is not `task.input`; to give a task "
-            "an input, use `mesh create --input JSON` or m.map"
-        )
     return [
         {**reference(replica, task), "ref": step.ref, "depth": step.depth}
         for task, step in zip(ids, steps, strict=True)

@@ -12,6 +12,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.operations.context import Context
@@ -49,8 +50,12 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
     if claim is None or not is_commit_expected(context, task_id):
         return False
     if result and len(result) > RESULT_CHARACTERS_MAX:
-        context.warn(f"only the first {RESULT_CHARACTERS_MAX} characters of the result are kept")
-    await context.submit([expect_commit(task_id, claim, (result or "")[:RESULT_CHARACTERS_MAX])])
+        raise UsageError(
+            f"the result has {len(result):,} characters, and the limit in a worktree is "
+            f"{RESULT_CHARACTERS_MAX:,}",
+            hint="shorten it, and attach the rest with `mesh attach`",
+        )
+    await context.submit([expect_commit(task_id, claim, result or "")])
     context.warn("the worker commits and submits the work when this command exits with 0")
     return True
 

@@ -144,9 +144,11 @@ def test_an_unknown_or_ambiguous_batch_is_refused(m):
         m.cancel()
 
 
-def test_the_key_input_of_mesh_batch_warns(m, jobs, caplog):
-    m.ask("batch", plan=json.dumps([{"title": "x", "input": 1}]), under=jobs)
-    assert "custom field" in caplog.text
+def test_the_key_input_of_mesh_batch_is_refused(m, jobs):
+    with pytest.raises(mesh.UsageError, match="custom field"):
+        m.ask("batch", plan=json.dumps([{"title": "x", "input": 1}]), under=jobs)
+    (task,) = m.ask("batch", plan=json.dumps([{"title": "x", "new:input": 1}]), under=jobs)
+    assert m.show(task["id"]).fields["input"] == 1
 
 
 def test_a_schedule_is_replaced_by_its_key(m, jobs):

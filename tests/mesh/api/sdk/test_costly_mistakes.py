@@ -53,6 +53,46 @@ def test_a_field_that_only_resembles_a_setting_is_the_users_own(m, jobs, name):
     assert m.create("Payment", under=jobs, set={name: 1}).fields[name] == 1
 
 
+@pytest.mark.parametrize(
+    ("kind", "name", "value"),
+    [
+        ("swarm", "max_retries", 0),
+        ("project", "when_apart", "share"),
+        ("task", "exclusive", "yes"),
+        ("task", "tasks_max", 1),
+    ],
+)
+def test_a_setting_is_refused_where_it_has_no_effect(m, jobs, kind, name, value):
+    with pytest.raises(mesh.UsageError, match="is a setting of"):
+        m.create("Payments", kind=kind, under=jobs, set={name: value})
+    item = m.create("Payments", kind=kind, under=jobs, set={f"new:{name}": value})
+    with pytest.raises(mesh.UsageError, match="is a setting of"):
+        m.update(m.create("Other", kind=kind, under=jobs), set={name: value})
+    assert m.update(item, set={name: value}).fields[name] == value
+
+
+@pytest.mark.parametrize(("kind", "name"), [("project", "skills"), ("deal", "expires_after")])
+def test_a_settings_name_may_be_a_field_of_the_users_own(m, jobs, kind, name):
+    assert m.create("Item", kind=kind, under=jobs, set={name: "x"}).fields[name] == "x"
+
+
+def test_a_handler_with_a_mistake_waits_for_a_person_and_keeps_its_steps(m, jobs):
+    def handler(task):
+        task.step("charge", charges.append, 1)
+        return task.mesh.create("Receipt", kind="swarm", under=jobs, set={setting: 1}).title
+
+    charges, setting = [], "agent_max"
+    order = m.create("Order", under=jobs, retries=0)
+    m.serve(handler, under=jobs, until_empty=True)
+    (question,) = (it for it in m.questions() if it["task"]["id"] == order.id)
+    assert "did you mean agents_max" in question["text"]
+
+    setting = "agents_max"
+    m.answer(question, "corrected")
+    m.serve(handler, under=jobs, until_empty=True)
+    assert (m.result(order, timeout_s=0), charges) == ("Receipt", [1])
+
+
 @pytest.fixture
 def program_far_east(monkeypatch):
     class FarEast(datetime):

@@ -81,9 +81,8 @@ def test_a_step_within_its_field_is_accepted(cron):
     assert check_steps(cron) is None
 
 
-async def test_a_schedule_that_matches_no_date_gets_a_warning(tmp_path):
+async def test_a_schedule_that_matches_no_date_is_refused(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         # The first of February is never its fifth Monday.
-        trigger = await mesh.anna.do("schedule", **digest(cron="0 0 */31 2 1#5"))
-        (warning,) = mesh.anna.context.warnings
-        assert trigger["next"] is None and "never fires" in warning
+        with pytest.raises(UsageError, match="matches no date"):
+            await mesh.anna.do("schedule", **digest(cron="0 0 */31 2 1#5"))

@@ -6,9 +6,12 @@ import base64
 import json
 
 import pytest
+from attrs import evolve
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.features.memory import messages
+from mesh.features.tasks.outcomes.early_result import RESULT_CHARACTERS_MAX
+from mesh.operations.token_scope import tokens_of
 from tests.mesh.features.landing.proposals import (
     CHANGED,
     JOB,
@@ -20,7 +23,7 @@ from tests.mesh.features.landing.proposals import (
     states,
     tell,
 )
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import Member, browser_secret, mesh_of
 from tests.waiting import until
 
 __all__ = ["nodes"]
@@ -318,11 +321,28 @@ def test_without_a_landing_an_edit_flags_only_an_agents_delivery_and_a_message_a
     assert flagged == [True, False, True, True, True, False]
 
 
+async def test_a_result_that_cannot_be_held_whole_is_refused(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        task = await anna.new("Cache")
+        await anna.do("claim", "job", node=task)
+        await anna.do("change_begin", "job", node=task, target="main", via="origin")
+        with pytest.raises(UsageError, match="limit in a worktree"):
+            await anna.do("done", "job", node=task, result="x" * (RESULT_CHARACTERS_MAX + 1))
+        held = await anna.do("done", "job", node=task, result="x" * RESULT_CHARACTERS_MAX)
+        assert held["stage"] == "running"
+
+
 async def test_the_web_uis_text_is_a_persons_and_a_programs_comment_is_not(tmp_path):
     async with mesh_of(tmp_path) as members:
         anna = members.anna
         task = await anna.new("Cache")
-        page, bot = await anna.with_token(name="page-1"), await anna.with_token(may=["work"])
+        secret = browser_secret(anna.node, "browser")
+        token = tokens_of(anna.node).find(secret, anna.node.now().wall_ms)
+        page = Member(evolve(anna.context, token=token))
+        bot = await anna.with_token(name="code-coverage")
+        with pytest.raises(UsageError, match="for browsers"):
+            await anna.with_token(name=token.name)
         await bot.do("comment", node=task, text="Coverage fell")
         await page.do("comment", node=task, text="Stop")
         await page.do("update", node=task, append="Use Redis")

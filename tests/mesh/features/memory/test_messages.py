@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesh.core.errors import NotFound
+from mesh.core.errors import Conflict, NotFound
 from mesh.features.coding_agents.briefing import text_of
 from tests.mesh.features.single_node import SingleNode, single_node
 
@@ -56,9 +56,9 @@ async def test_names_that_differ_only_in_case_are_distinct(tmp_path: Path) -> No
         for name in ("ada", "Ada"):
             await mesh.do("claim", name, node=await mesh.new("x"))
         await mesh.do("tell", "boss", to="Ada", text="hello")
-        await mesh.do("tell", "boss", to="ADA", text="either of you")
-        assert await texts(mesh, "Ada", keep=True) != await texts(mesh, "ada", keep=True)
-        assert "hello" in await texts(mesh, "Ada")
+        with pytest.raises(Conflict, match="matches 2 recipients"):
+            await mesh.do("tell", "boss", to="ADA", text="either of you")
+        assert (await texts(mesh, "Ada"), await texts(mesh, "ada")) == (["hello"], [])
 
 
 async def test_task_message_goes_to_the_current_holder(tmp_path: Path) -> None:

@@ -59,10 +59,8 @@ async def test_tasks_inherit_expires_after(tmp_path: Path, clock: Clock) -> None
         assert "inherits" in await ready(anna)
 
 
-@pytest.mark.parametrize(
-    ("kind", "name"), [("project", "capacity"), ("swarm", "max_retries"), ("task", "exclusive")]
-)
-async def test_a_setting_without_effect_gets_a_warning(
+@pytest.mark.parametrize(("kind", "name"), [("project", "capacity"), ("deal", "max_retries")])
+async def test_a_setting_that_may_be_a_field_of_the_users_own_gets_a_warning(
     tmp_path: Path, kind: str, name: str
 ) -> None:
     async with mesh_of(tmp_path) as members:
