@@ -49,8 +49,9 @@ One run:
 - `run` drives the attempt, and reports its outcome.
 - `interruption` decides how async code is cancelled, under trio and under asyncio.
 - `failures` decides what an exception means for the task and for the loop.
-- `responses` reads the usage in a provider's response, and `spending` adds it up.
-  `unread_usage` finds the counts that nothing reads.
+- `responses` finds the calls in a provider's response, and `spending` adds them up.
+  `response_fields` reads any client's objects, and `response_streams` joins a stream's events.
+  `reported_costs` reads a stated cost, `usage_readers` the counts, and `unread_usage` the rest.
 - `trace` writes and reads the run's log.
 - `emitting` has `task.emit`, and `streaming` has `m.stream`.
 - `observer` describes a run to telemetry: `spans` gives OpenTelemetry the creations, runs and

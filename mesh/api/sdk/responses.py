@@ -7,33 +7,30 @@ cautiously.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from enum import Enum
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from mesh.api.sdk.unread_usage import LANGCHAINS_NAMES, PROVIDERS_NAMES, has_count, unread_counts
-
-#: The usage formats of genai-prices, as (key, provider, API flavor). They are tried in order, and a
-#: format applies if the usage has its key. Other providers use one of these formats too.
-_FORMATS: Final = (
-    ("promptTokenCount", "google", "default"),
-    ("inputTokens", "aws", "default"),
-    ("completion_tokens", "openai", "chat"),
-    ("prompt_tokens", "openai", "embeddings"),
-    ("input_tokens_details", "openai", "responses"),
-    ("input_tokens", "anthropic", "default"),
+from mesh.api.sdk.reported_costs import reported_usd
+from mesh.api.sdk.response_fields import (
+    DETAILS_NAMES,
+    USAGE_NAMES,
+    details_of,
+    member,
+    plain,
+    text_of,
+    usage_of,
 )
-_USAGE_NAMES: Final = ("usage", "usage_metadata", "usageMetadata")
-#: LangChain and PydanticAI keep what the provider has said beside their own fields.
-_DETAILS_NAMES: Final = ("response_metadata", "provider_details")
+from mesh.api.sdk.response_streams import whole_responses
+from mesh.api.sdk.unread_usage import LANGCHAINS_NAMES, has_count, providers_names, unread_counts
+from mesh.api.sdk.usage_readers import Reading, read_usage
+
 _MODEL_NAMES: Final = ("model", "model_name", "model_version", "modelVersion")
 #: What a response without any count is taken to have used. A guess at a long call of an agent.
 UNKNOWN_TOKENS: Final = {"input_tokens": 20_000, "output_tokens": 2_000}
-_NESTING_MAX: Final = 4
 #: LangChain's messages that no model has written.
 _UNPAID_MESSAGES: Final = frozenset({"human", "system", "tool"})
 #: The requests that Anthropic lists in `usage.iterations`, and leaves out of its totals.
@@ -58,8 +55,8 @@ _USUAL_CONTEXTS: Final = frozenset(
 #: The members of a response whose usage is read, or repeats what is read.
 _READ_MEMBERS: Final = frozenset(
     {
-        *_USAGE_NAMES,
-        *_DETAILS_NAMES,
+        *USAGE_NAMES,
+        *DETAILS_NAMES,
         *("failed_attempts", "raw_usage", "token_usage", "tool_usage", "x_groq"),
     }
 )
@@ -80,7 +77,7 @@ class Call(NamedTuple):
         context: What else decides its price, such as a service tier.
         omissions: What the provider charges for, but `amounts` and `units` leave out.
         unread: The response's fields with a count that nothing here reads.
-        is_other_model: The response lists this call beside its own, and another model has made it.
+        cost: What the response states as its cost, in US dollars. It then needs no price.
     """
 
     model: str
@@ -91,20 +88,20 @@ class Call(NamedTuple):
     context: Mapping[str, str] = {}
     omissions: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
-    is_other_model: bool = False
+    cost: float | None = None
 
 
 def has_usage(value: object) -> bool:
     """Whether *value* looks like a model's response."""
     with suppress(Exception):
-        return _member(value, *_USAGE_NAMES) is not None
+        return usage_of(value) is not None
     return False
 
 
 def reports_tokens(response: object) -> bool:
     """Whether *response* has a usage that is not empty."""
     with suppress(Exception):
-        usage = _plain(_member(response, *_USAGE_NAMES))
+        usage = plain(usage_of(response))
         return any(has_count(count) for name, count in usage.items() if "token" in name.lower())
     return False
 
@@ -121,12 +118,16 @@ def paid_before(error: BaseException) -> list[object]:
     return paid
 
 
-def calls_of(response: object) -> list[Call]:
-    """Return the calls in a response, a list of messages, an error, or the result of a run."""
+def calls_of(response: object, model: str = "", provider: str = "") -> list[Call]:
+    """
+    Return the calls in a response, a list of messages, an error, or the result of a run.
+
+    *model* and *provider* replace the names that the responses give.
+    """
     try:
-        return [call for it in _responses(response) for call in _calls(it)]
+        return [call for it in _responses(response) for call in _calls(it, model, provider)]
     except Exception as error:  # noqa: BLE001 - any object may be given
-        return [Call("", "", dict(UNKNOWN_TOKENS), f"reading it has raised {error!r:.80}")]
+        return [Call(model, provider, dict(UNKNOWN_TOKENS), f"reading it has raised {error!r:.80}")]
 
 
 def _responses(given: Any) -> list[Any]:
@@ -141,127 +142,117 @@ def _responses(given: Any) -> list[Any]:
         given = messages()
     given = getattr(given, "raw_responses", given)
     if isinstance(given, list | tuple):
-        return _last_of_each_stream(list(filter(_is_paid, given)))
-    # The last event of a stream contains its response.
-    if _member(given, *_USAGE_NAMES) is None and (inner := _member(given, "response")) is not None:
-        return [inner]
-    return [] if _is_from_cache(given) else [given]
-
-
-def _last_of_each_stream(responses: list[Any]) -> list[Any]:
-    """Keep one of each stream's chunks, since a chunk's usage includes that of the earlier ones."""
-    kept: dict[object, Any] = {}
-    for position, response in enumerate(responses):
-        key = _stream_id(response) or position
-        if key not in kept or has_usage(response):
-            kept[key] = response
-    return list(kept.values())
-
-
-def _stream_id(chunk: Any) -> str:
-    if _text(chunk, "object") == "chat.completion.chunk":
-        return _text(chunk, "id")
-    is_from_gemini = _text(chunk, "model_version", "modelVersion")
-    return _text(chunk, "response_id", "responseId") if is_from_gemini else ""
+        return whole_responses(list(filter(_is_paid, given)))
+    return [] if _is_from_cache(given) else whole_responses([given])
 
 
 def _is_from_cache(message: Any) -> bool:
     """LangChain's cache keeps the usage of a stored reply, and sets its cost to zero."""
-    return bool(_member(_member(message, "usage_metadata"), "total_cost") == 0)
+    return bool(member(member(message, "usage_metadata"), "total_cost") == 0)
 
 
 def _is_paid(message: Any) -> bool:
     if _is_from_cache(message):
         return False
-    return _member(message, "kind") != "request" and _text(message, "type") not in _UNPAID_MESSAGES
+    return member(message, "kind") != "request" and text_of(message, "type") not in _UNPAID_MESSAGES
 
 
-def _member(value: Any, *names: str) -> Any:
-    found = (
-        value.get(it) if isinstance(value, Mapping) else getattr(value, it, None) for it in names
-    )
-    return next((it for it in found if it is not None), None)
-
-
-def _text(value: Any, *names: str) -> str:
-    return found if isinstance(found := _member(value, *names), str) else ""
-
-
-def _details(response: Any) -> Any:
-    return _member(response, *_DETAILS_NAMES)
-
-
-def _calls(response: Any) -> Iterator[Call]:
+def _calls(response: Any, model: str, provider: str) -> Iterator[Call]:
     """Yield the call of *response* itself, and those that its totals leave out."""
-    own = _call(response)
+    own = _call(response, model, provider)
     # PydanticAI polls for a job in the background or in a batch, whose usage comes at its end.
-    is_pending = _text(response, "state") == "suspended" and own.doubt is not None
+    is_pending = text_of(response, "state") == "suspended" and own.doubt is not None
     if not is_pending:
         yield own
-    for call in (*_iterations(response, own), *_advisors_calls(response, own)):
-        yield call._replace(is_other_model=call.model != own.model)
+    yield from _iterations(response, own)
+    yield from _advisors_calls(response, own)
     # PydanticAI lists the replies that a fallback has rejected.
-    for attempt in _member(response, "failed_attempts") or ():
-        if _text(attempt, "outcome") == "rejected" or reports_tokens(attempt):
-            for call in _calls(attempt):
-                yield call._replace(is_other_model=call.model != own.model)
+    for attempt in member(response, "failed_attempts") or ():
+        if text_of(attempt, "outcome") == "rejected" or reports_tokens(attempt):
+            is_same_model = _model_of(attempt) == _model_of(response)
+            yield from _calls(attempt, model if is_same_model else "", provider)
 
 
-def _call(response: Any) -> Call:
-    details = _details(response)
-    model = _text(response, *_MODEL_NAMES) or _text(details, *_MODEL_NAMES)
-    provider = _text(response, "provider_name") or _langchains_provider(details)
-    usage = _member(response, *_USAGE_NAMES)
-    plain = _plain(response if usage is None else usage)
-    if isinstance(plain, dict) and (counts := _counts(plain, response)) is not None:
-        units = _with_reasoning(counts, plain) | _tool_calls(response, details)
-        context = _price_context(response, details, plain)
-        call = Call(model, provider, _amounts(units), None, units, context, _omissions(response))
-        if usage is None:
-            return call._replace(unread=tuple(_unread_in_usage(plain, response)))
-        return call._replace(unread=tuple(_unread(response, plain)))
+def _model_of(response: Any) -> str:
+    return text_of(response, *_MODEL_NAMES) or text_of(details_of(response), *_MODEL_NAMES)
+
+
+def _call(response: Any, model: str, provider: str) -> Call:
+    details = details_of(response)
+    model = model or _model_of(response)
+    provider = provider or text_of(response, "provider_name") or _langchains_provider(details)
+    given = usage_of(response)
+    usage = plain(response if given is None else given)
+    reading = _reading(usage, response, model, provider) if isinstance(usage, dict) else None
+    if reading is None:
+        return _guessed_call(response, usage, Call(model, provider, {}))
+    units = _with_reasoning(reading.units, usage) | _tool_calls(response, details)
+    call = Call(model, provider, _amounts(units))
+    tokens = units.get("input_tokens", 0) + units.get("output_tokens", 0)
+    if (cost := reported_usd(response, tokens)) is not None:
+        return call._replace(cost=cost)
+    unread = _unread_in_usage(usage, response, reading.hosts_names)
+    if given is not None:
+        unread = chain((f"usage.{path}" for path in unread), _unread_beside_usage(response))
+    return call._replace(
+        units=units,
+        context=_price_context(response, details, usage),
+        omissions=_omissions(response),
+        unread=tuple(unread),
+    )
+
+
+def _guessed_call(response: Any, usage: Any, call: Call) -> Call:
+    """Fill *call* for a response whose plain *usage* no reader understands."""
+    highest = max(_token_counts(usage), default=0)
+    amounts = {"output_tokens": highest} if highest else {}
+    if (cost := reported_usd(response, highest)) is not None:
+        return call._replace(amounts=amounts, cost=cost)
     kind = type(response).__name__
-    if highest := max(_token_counts(plain), default=0):
+    if highest:
         doubt = f"the usage of a {kind} has an unknown format"
-        return Call(model, provider, {"output_tokens": highest}, doubt)
-    return Call(model, provider, dict(UNKNOWN_TOKENS), f"this {kind} has no usage")
+        return call._replace(amounts=amounts, doubt=doubt)
+    return call._replace(amounts=dict(UNKNOWN_TOKENS), doubt=f"this {kind} has no usage")
 
 
 def _langchains_provider(details: Any) -> str:
     # The clients of OpenAI and Anthropic give their own names for any host.
-    provider = _text(details, "model_provider")
+    provider = text_of(details, "model_provider")
     return "" if provider in {"openai", "anthropic"} else provider
 
 
 def _iteration_list(response: Any) -> list[Any]:
-    usage = _member(response, "usage") or _member(_details(response), "usage")
-    iterations = _member(usage, "iterations")
+    usage = member(response, "usage") or member(details_of(response), "usage")
+    iterations = member(usage, "iterations")
     return iterations if isinstance(iterations, list) else []
 
 
 def _iterations(response: Any, own: Call) -> Iterator[Call]:
     """Yield Anthropic's compactions, advisors, and attempts declined before a fallback."""
     iterations = _iteration_list(response)
-    fallbacks = {_text(it, "model") for it in iterations if _text(it, "type") == "fallback_message"}
+    fallbacks = {
+        text_of(it, "model") for it in iterations if text_of(it, "type") == "fallback_message"
+    }
     for usage in iterations:
-        kind = _text(usage, "type")
-        model = _text(usage, "model")
+        kind = text_of(usage, "type")
+        model = text_of(usage, "model")
         is_declined = kind == "message" and fallbacks and model and model not in fallbacks
         # A declined attempt is billed only if it has produced output.
-        if kind in _FURTHER_REQUESTS or (is_declined and _member(usage, "output_tokens")):
-            yield _part_of(own, model or own.model, usage)
+        if kind in _FURTHER_REQUESTS or (is_declined and member(usage, "output_tokens")):
+            is_own_model = model in {"", _model_of(response)}
+            yield _part_of(own, own.model if is_own_model else model, usage)
 
 
 def _advisors_calls(response: Any, own: Call) -> Iterator[Call]:
     """Yield an advisor's requests as one call, since PydanticAI keeps only their sums."""
-    details = _member(_member(response, "usage"), "details")
+    details = member(member(response, "usage"), "details")
     if not isinstance(details, Mapping) or not details.get("advisor_input_tokens"):
         return
     prefix = "advisor_"
     usage = {it.removeprefix(prefix): details[it] for it in details if it.startswith(prefix)}
-    model = _text(_details(response), ADVISOR_MODEL)
+    model = text_of(details_of(response), ADVISOR_MODEL)
     call = _part_of(own, model, {"output_tokens": 0, **usage})
-    if not model:
+    if not model and own.cost is None:
         call = call._replace(omissions=("what an advisor costs beyond an unknown model's price",))
     yield call
 
@@ -271,57 +262,28 @@ def _part_of(own: Call, model: str, usage: Any) -> Call:
     context = {
         name: it for name, it in own.context.items() if name != "speed" or model == own.model
     }
-    call = _call({"model": model, "usage": usage})
-    return call._replace(provider=own.provider, context=context, unread=())
+    call = _call({"usage": usage}, model, own.provider)
+    # The cost that a response states is that of all its calls.
+    return call._replace(context=context, unread=(), cost=None if own.cost is None else 0.0)
 
 
-def _plain(value: Any, depth: int = 0) -> Any:
-    """Return the objects of a client as dictionaries, without their missing values."""
-    if isinstance(value, Enum):
-        return value.value
-    if hasattr(value, "model_dump"):
-        # Pydantic would warn of values that are newer than the client.
-        value = value.model_dump(by_alias=True, warnings=False)
-    elif dataclasses.is_dataclass(value):
-        fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
-        # PydanticAI's usage has fields only for the usual units.
-        value = getattr(value, "__dict__", {}) | fields
-    elif not isinstance(value, Mapping) and hasattr(value, "__dict__"):
-        value = vars(value)
-    if depth < _NESTING_MAX and isinstance(value, Mapping):
-        return {str(key): _plain(it, depth + 1) for key, it in value.items() if it is not None}
-    if depth < _NESTING_MAX and isinstance(value, list):
-        return [_plain(it, depth + 1) for it in value]
-    return value
-
-
-def _counts(usage: dict[str, Any], response: Any) -> Mapping[str, Any] | None:
-    """Return the counts under the names of genai-prices, where `input_tokens` has all input."""
+def _reading(usage: dict[str, Any], response: Any, model: str, provider: str) -> Reading | None:
+    """Read the counts under the names of genai-prices, where `input_tokens` has all input."""
     if "cache_read_tokens" in usage:
         # PydanticAI has these names already. It gives zeros if its provider has reported nothing.
-        return usage if usage.get("input_tokens") or usage.get("output_tokens") else None
+        return Reading(usage) if usage.get("input_tokens") or usage.get("output_tokens") else None
     if _is_langchains(usage, response):
-        return _langchains_counts(usage)
+        return Reading(_langchains_counts(usage)) if "input_tokens" in usage else None
     if "prompt_token_count" in usage:
         usage = {re.sub(r"_(.)", lambda it: it[1].upper(), key): usage[key] for key in usage}
-    from genai_prices.data_snapshot import get_snapshot  # noqa: PLC0415 - it loads pydantic
-
-    for key, provider, flavor in _FORMATS:
-        if key in usage:
-            reader = get_snapshot().find_provider(None, provider, None)
-            with suppress(ValueError):
-                data = {"usage": usage, "usageMetadata": usage}
-                return vars(reader.extract_usage(data, api_flavor=flavor)[1])
-    return None
+    return read_usage(usage, model, provider)
 
 
 def _is_langchains(usage: dict[str, Any], response: Any) -> bool:
-    return _member(response, "response_metadata") is not None or "input_token_details" in usage
+    return member(response, "response_metadata") is not None or "input_token_details" in usage
 
 
-def _langchains_counts(usage: dict[str, Any]) -> Mapping[str, Any] | None:
-    if "input_tokens" not in usage:
-        return None
+def _langchains_counts(usage: dict[str, Any]) -> dict[str, Any]:
     inputs = usage.get("input_token_details", {})
     for_an_hour = inputs.get("ephemeral_1h_input_tokens", 0)
     by_duration = inputs.get("ephemeral_5m_input_tokens", 0) + for_an_hour
@@ -359,12 +321,12 @@ def _tool_calls(response: Any, details: Any) -> dict[str, float]:
     """Return the searches of the provider's own tools that are not in the usage."""
     units: Counter[str] = Counter()
     for item in _output(response):
-        unit = _TOOL_UNITS.get(_text(item, "type"))
-        if unit and _text(_member(item, "action"), "type") not in _FREE_ACTIONS:
+        unit = _TOOL_UNITS.get(text_of(item, "type"))
+        if unit and text_of(member(item, "action"), "type") not in _FREE_ACTIONS:
             units[unit] += 1
-    by_anthropic = _member(_member(details, "usage"), "server_tool_use")
-    by_openai = _member(_member(response, "tool_usage"), "web_search")
-    counts = _member(by_anthropic, "web_search_requests"), _member(by_openai, "num_requests")
+    by_anthropic = member(member(details, "usage"), "server_tool_use")
+    by_openai = member(member(response, "tool_usage"), "web_search")
+    counts = member(by_anthropic, "web_search_requests"), member(by_openai, "num_requests")
     for billed in counts:
         if type(billed) is int:
             units["web_searches"] = billed
@@ -373,22 +335,22 @@ def _tool_calls(response: Any, details: Any) -> dict[str, float]:
 
 def _output(response: Any) -> list[Any]:
     """Return the items of OpenAI's output, which LangChain has as a message's content."""
-    output = _member(response, "output", "content")
+    output = member(response, "output", "content")
     return output if isinstance(output, list) else []
 
 
 def _output_types(response: Any) -> set[str]:
-    return {_text(item, "type") for item in _output(response)}
+    return {text_of(item, "type") for item in _output(response)}
 
 
 def _price_context(response: Any, details: Any, usage: dict[str, Any]) -> dict[str, str]:
     """Return what decides the price apart from the counts, under the names of genai-prices."""
-    places = (response, usage, details, _member(details, "usage"))
+    places = (response, usage, details, member(details, "usage"))
 
     def unusual(*names: str) -> str:
-        found = (_member(place, name) for place in places for name in names)
+        found = (member(place, name) for place in places for name in names)
         # Bedrock's tier is an object with a `type`.
-        texts = (it if isinstance(it, str) else _text(it, "type") for it in found)
+        texts = (it if isinstance(it, str) else text_of(it, "type") for it in found)
         return next((it.lower() for it in texts if it.lower() not in _USUAL_CONTEXTS), "")
 
     context = {name: unusual(name) for name in ("speed", "processing", "inference_geo")}
@@ -400,45 +362,46 @@ def _price_context(response: Any, details: Any, usage: dict[str, Any]) -> dict[s
 
 def _omissions(response: Any) -> tuple[str, ...]:
     found = [f"OpenAI's {it}" for it in sorted(_UNPRICED_TOOLS & _output_types(response))]
-    details = _member(response, "response_metadata")
-    if details is not None and _member(details, "usage") is None:
+    details = member(response, "response_metadata")
+    if details is not None and member(details, "usage") is None:
         # Of a stream, LangChain keeps only the totals of Anthropic's usage.
         blocks = sorted(_BILLED_BLOCKS & _output_types(response))
         found += [f"the cost of Anthropic's {it} in a stream of LangChain" for it in blocks]
-    history = _member(response, "automatic_function_calling_history")
-    if isinstance(history, list) and any(_text(it, "role") == "model" for it in history):
+    history = member(response, "automatic_function_calling_history")
+    if isinstance(history, list) and any(text_of(it, "role") == "model" for it in history):
         found.append("the earlier requests of Gemini's automatic function calling")
-    candidates = _member(response, "candidates")
+    candidates = member(response, "candidates")
     for candidate in candidates if isinstance(candidates, list) else ():
-        grounding = _member(candidate, "grounding_metadata", "groundingMetadata")
-        if _member(grounding, "web_search_queries", "webSearchQueries"):
+        grounding = member(candidate, "grounding_metadata", "groundingMetadata")
+        if member(grounding, "web_search_queries", "webSearchQueries"):
             found.append("Gemini's grounding with Google Search")
     return tuple(found)
 
 
-def _unread(response: Any, usage: dict[str, Any]) -> Iterator[str]:
-    """Yield the fields of *response* that report a usage which nothing here reads."""
-    details = _details(response)
-    yield from (f"usage.{path}" for path in _unread_in_usage(usage, response))
-    if _member(response, "response_metadata") is not None:
-        providers_usage = _plain(_member(details, "usage", "token_usage"))
-        yield from (f"usage.{path}" for path in unread_counts(providers_usage, PROVIDERS_NAMES))
+def _unread_beside_usage(response: Any) -> Iterator[str]:
+    """Yield the other fields of *response* that report a usage which nothing here reads."""
+    details = details_of(response)
+    if member(response, "response_metadata") is not None:
+        providers_usage = plain(member(details, "usage", "token_usage"))
+        yield from (f"usage.{path}" for path in unread_counts(providers_usage, providers_names()))
     for iteration in _iteration_list(response):
-        if (kind := _text(iteration, "type")) not in _FURTHER_REQUESTS | _TURNS:
+        if (kind := text_of(iteration, "type")) not in _FURTHER_REQUESTS | _TURNS:
             yield f"usage.iterations of the type {kind!r:.40}"
-    tools = _plain(_member(response, "tool_usage"))
-    known_tools = PROVIDERS_NAMES | {"web_search", "num_requests"}
+    tools = plain(member(response, "tool_usage"))
+    known_tools = providers_names() | {"web_search", "num_requests"}
     yield from (f"tool_usage.{path}" for path in unread_counts(tools, known_tools))
     yield from _other_usages(response)
     yield from _other_usages(details)
 
 
-def _unread_in_usage(usage: dict[str, Any], response: Any) -> Iterator[str]:
+def _unread_in_usage(
+    usage: dict[str, Any], response: Any, hosts_names: frozenset[str]
+) -> Iterator[str]:
+    known = providers_names() | hosts_names
     if "cache_read_tokens" in usage:
         # PydanticAI's other fields are units, which are either priced or named as omissions.
-        return (f"details.{it}" for it in unread_counts(usage.get("details"), PROVIDERS_NAMES))
-    known = LANGCHAINS_NAMES if _is_langchains(usage, response) else PROVIDERS_NAMES
-    return unread_counts(usage, known)
+        return (f"details.{it}" for it in unread_counts(usage.get("details"), known))
+    return unread_counts(usage, LANGCHAINS_NAMES if _is_langchains(usage, response) else known)
 
 
 def _other_usages(holder: Any) -> Iterator[str]:
@@ -449,7 +412,7 @@ def _other_usages(holder: Any) -> Iterator[str]:
     for name, value in members.items():
         if name in _READ_MEMBERS or name in _DATA_MEMBERS:
             continue
-        is_usage = "usage" in str(name).lower() and has_count(_plain(value))
+        is_usage = "usage" in str(name).lower() and has_count(plain(value))
         if is_usage or any(map(reports_tokens, value if isinstance(value, list) else [value])):
             yield str(name)
 

@@ -1,33 +1,24 @@
 """
 Finds the usage in a response that `responses` does not read, such as a provider's new field.
 
-The lists have the known names. A name is known if `responses` reads its count, or reads a total
-that includes the count at the same price.
+A name is known if its count is read, or is part of a total that is read and has the same price.
+The lists have the known names that the readers of genai-prices lack.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 from itertools import product
 from typing import Any, Final
 
+from mesh.api.sdk.usage_readers import shared_names
+
 _OPENAI: Final = {
     "accepted_prediction_tokens",
-    "audio_tokens",
-    "cache_write_tokens",
     "cache_write_tokens_details",
-    "cached_tokens",
-    "completion_tokens",
-    "completion_tokens_details",
     "image_tokens",
-    "input_tokens",
-    "input_tokens_details",
-    "output_tokens",
-    "output_tokens_details",
-    "prompt_tokens",
-    "prompt_tokens_details",
-    "reasoning_tokens",
     "rejected_prediction_tokens",
     "text_tokens",
     "total_tokens",
@@ -40,36 +31,9 @@ _LIKE_OPENAI: Final = {
     "request_usage_entries",
     "requests",
 }
-_ANTHROPIC: Final = {
-    "cache_creation",
-    "cache_creation_input_tokens",
-    "cache_read_input_tokens",
-    "ephemeral_1h_input_tokens",
-    "ephemeral_5m_input_tokens",
-    "iterations",
-    "server_tool_use",
-    "thinking_tokens",
-    "web_fetch_requests",
-    "web_search_requests",
-}
-_GEMINI: Final = {
-    "cache_tokens_details",
-    "cached_content_token_count",
-    "candidates_token_count",
-    "candidates_tokens_details",
-    "prompt_token_count",
-    "thoughts_token_count",
-    "token_count",
-    "tool_use_prompt_token_count",
-    "tool_use_prompt_tokens_details",
-    "total_token_count",
-}
-_BEDROCK: Final = {
-    "cache_details",
-    "cache_read_input_token_count",
-    "cache_write_input_token_count",
-    "cache_write_input_tokens",
-}
+_ANTHROPIC: Final = {"iterations", "web_fetch_requests"}
+_GEMINI: Final = {"total_token_count"}
+_BEDROCK: Final = {"cache_read_input_token_count", "cache_write_input_token_count"}
 _ANTHROPICS_COUNTS: Final = ("input", "output", "cache_creation_input", "cache_read_input")
 _MODALITIES: Final = ("text", "audio", "image", "video", "document")
 #: What PydanticAI adds to the providers' names, in `usage.details`.
@@ -90,9 +54,6 @@ _PYDANTIC_AI: Final = {
         )
     ),
 }
-PROVIDERS_NAMES: Final = frozenset(
-    _OPENAI | _LIKE_OPENAI | _ANTHROPIC | _GEMINI | _BEDROCK | _PYDANTIC_AI
-)
 LANGCHAINS_NAMES: Final = frozenset(
     {
         "audio",
@@ -112,9 +73,18 @@ LANGCHAINS_NAMES: Final = frozenset(
         ),
     }
 )
-#: Providers also put durations, speeds and their own figure of the cost into a usage. Such fields
-#: count nothing that is billed, so they are ignored.
+#: Providers also put durations, speeds and costs into a usage. None of these is a count.
 _NO_AMOUNT: Final = re.compile(r"(^|_)(time|ms|latency|per|cost)(_|$)")
+
+
+@cache
+def providers_names() -> frozenset[str]:
+    listed = _OPENAI | _LIKE_OPENAI | _ANTHROPIC | _GEMINI | _BEDROCK | _PYDANTIC_AI
+    return frozenset({*listed, *map(_snake_case, shared_names())})
+
+
+def _snake_case(name: str) -> str:
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower()
 
 
 def unread_counts(usage: object, known: frozenset[str]) -> Iterator[str]:
@@ -124,7 +94,7 @@ def unread_counts(usage: object, known: frozenset[str]) -> Iterator[str]:
             yield from unread_counts(item, known)
     elif isinstance(usage, Mapping):
         for key, value in usage.items():
-            name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", key).lower()
+            name = _snake_case(key)
             if name in known:
                 yield from (f"{key}.{path}" for path in unread_counts(value, known))
             elif not _NO_AMOUNT.search(name) and has_count(value):

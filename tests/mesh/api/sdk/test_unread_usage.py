@@ -228,11 +228,6 @@ HOSTS = {
         {"service_tier": "on_demand", "x_groq": {"id": "req_1", "usage": CHAT_USAGE}},
     ),
     "deepseek": ({"prompt_cache_hit_tokens": 64, "prompt_cache_miss_tokens": 8_936}, {}),
-    "openrouter": (
-        {"cost": 0.02, "is_byok": True, "cost_details": {"upstream_inference_cost": 0.02}},
-        {"provider": "OpenAI"},
-    ),
-    "x-ai": ({"num_sources_used": 0, "cost_in_usd_ticks": 158_500}, {}),
     "azure": ({"latency_checkpoint": {"engine_ttft_ms": 30}}, {"metadata": {"usage": CHAT_USAGE}}),
 }
 
