@@ -6,7 +6,7 @@ Each line is JSON. `[ID, NAME, VALUE]` is an item of the step with that id and n
 
 A *mark* is stored with a step. It says that the items with its id *stand*, so that readers keep
 them, and where they end in the run's file. A record has one mark for its step, and one for the
-items outside steps before it.
+items outside steps before it. A later record can *withdraw* the items with an id again.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ MARKS_BYTES_MAX: Final = 1_024
 ID_CHARACTERS: Final = 10
 ID_PATTERN: Final = "[0-9a-fo][0-9a-f]{9}"
 _OUTSIDE: Final = "o"
+_WITHDRAWAL: Final = "-"
 _NUMBER: Final = "[0-9]{1,18}"
 _MARK: Final = re.compile(
     rf"({ID_PATTERN}):({_NUMBER})(?::t((?:,{_NUMBER})*)|:a([0-9a-f]*),({_NUMBER}))?"
@@ -73,6 +74,16 @@ def marks_in(text: str) -> list[Mark]:
             place = None if items is None else Place(call, int(items))
             marks.append(Mark(name, int(end), numbers, place))
     return marks
+
+
+def withdrawal(name: str) -> str:
+    """Return the word among a record's marks that withdraws the items with the id *name*."""
+    return _WITHDRAWAL + name
+
+
+def withdrawn_in(text: str) -> list[str]:
+    """Return the ids of the items that a record's marks withdraw."""
+    return [word[1:] for word in text.split() if word.startswith(_WITHDRAWAL)]
 
 
 def place_in(text: str) -> Place | None:

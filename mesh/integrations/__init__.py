@@ -12,6 +12,8 @@ gets the stored replies, and takes the same way.
 | `pydantic_ai`, `langchain`, `openai_agents` | The hooks of one framework, which it imports |
 | `langgraph` | Another way, for a framework with checkpoints: it stores those instead |
 | `langchain_callbacks` | The meter of LangChain's models, for `langchain` and `langgraph` |
+| `langchain_usage` | The usage that LangChain's clients drop from a stream |
+| `pydantic_ai_emitting` | The option `emit` for PydanticAI |
 | `agent_run` | The names of a run's steps, and how they are called |
 | `replies` | The items that the option `emit` makes of a model's reply |
 | `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |

@@ -35,6 +35,7 @@ from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
 from mesh.core.agent_steps import BEGIN_FUNCTION, BEGIN_PREFIX, CALL_FUNCTION, TAG_BYTES
 from mesh.core.errors import UsageError
+from mesh.integrations.replies import Reply
 
 UNNAMED: Final = "unnamed"
 _SIBLINGS_POLL_S: Final = 0.05
@@ -78,6 +79,12 @@ class AgentRun:
     def step_blocking(self, name: str, work: Callable[[], Any]) -> Any:
         with setting(_WORK, work):
             return current_task().step(f"{self.label}: {name}", _do_work)
+
+    def reply_to(self, request: int, text: str) -> Reply:
+        """Return the reply that the caller has just got from the step of a *request*."""
+        journal = Journal(current_task())
+        step = journal.scope.innermost().latest_step(f"{self.label}: {request_name(request)}")
+        return Reply(journal, step, text)
 
     async def tool_step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:
         """Like `step`, but hold an error back until the tool calls beside this one have ended."""
@@ -171,6 +178,11 @@ def provider_of(provider: object) -> str | None:
     return provider
 
 
+def object_to(problem: str, remedy: str) -> None:
+    """Fail the task for what a resumed run would get wrong. With `replay=False`, only warn."""
+    current_steps().checks.object_to(problem, problem, remedy)
+
+
 @cache
 def warn_once(text: str) -> None:
     log_warning(text)
@@ -187,6 +199,12 @@ def mark_as_providers(error: BaseException) -> None:
 
 def _is_providers(error: BaseException) -> bool:
     return _PROVIDERS_ERROR in getattr(error, "__notes__", ())
+
+
+def is_interruption(error: BaseException) -> bool:
+    """Whether *error* only ends this run of the task, and says nothing about a reply."""
+    is_stop = any(isinstance(it, Stopped | Snooze) for it in with_causes(error))
+    return is_stop or not isinstance(error, Exception)
 
 
 def error_for_handler(error: BaseException) -> BaseException | None:

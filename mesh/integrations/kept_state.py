@@ -29,7 +29,7 @@ from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.replay.digests import digests_of
 from mesh.api.sdk.values import fields_of
 from mesh.core.errors import UsageError
-from mesh.integrations.agent_run import AgentRun, current_steps, setting, warn_once
+from mesh.integrations.agent_run import AgentRun, current_steps, object_to, setting
 from mesh.integrations.attributes import fitted_to_step
 from mesh.integrations.objects import NotStorable, restored, stored
 
@@ -121,7 +121,7 @@ class KeptState:
         if self.names:
             for earlier in self._stored_records[reply]:
                 self._restore(earlier)
-        with self._watching() as baseline, self._warning_of_other_changes(tool):
+        with self._watching() as baseline, self._refusing_other_changes(tool):
             with setting(_ENCLOSING, self):
                 result = await work()
             record = self._record(reply, baseline)
@@ -176,14 +176,15 @@ class KeptState:
             ) from error
 
     @contextmanager
-    def _warning_of_other_changes(self, tool: str) -> Iterator[None]:
+    def _refusing_other_changes(self, tool: str) -> Iterator[None]:
         before = self._digest_of_the_rest()
         yield
         if self._digest_of_the_rest() != before:
-            warn_once(
+            object_to(
                 f"tool {tool!r}, or one beside it, has changed its agent's "
-                f"{type(self.shared).__name__}. A resumed run skips that tool and lacks the "
-                "change, so name the attribute in keep=[…]; see: mesh help --page use-a-framework"
+                f"{type(self.shared).__name__}, and a resumed run would lack that change",
+                "name the attribute in keep=[…], or put a cache or a client into an object of a "
+                "plain class; see: mesh help --page frameworks",
             )
 
     def _digest_of_the_rest(self) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, TypedDict
+from uuid import UUID
 
 from mesh.api.sdk.context_managers import contextmanager
 from mesh.integrations.versions import require_version
@@ -37,6 +38,7 @@ from mesh.integrations.agent_run import (
     error_for_handler,
     has_task,
     mark_as_providers,
+    object_to,
     provider_of,
     request_name,
     setting,
@@ -300,22 +302,24 @@ def _count_of_writes() -> int:
 
 
 def _stored_outcome(outcome: object, events: _Events) -> Any:
-    """Return a step's result. Warn of a change to the state that a resumed run would get wrong."""
+    """Return a step's result. Refuse a change to the state that a resumed run would get wrong."""
     if isinstance(outcome, ToolMessage) and outcome.status == "error":
         # LangChain checks a call's arguments only inside the step.
         check_rejection_in_step()
     subject = f"tool {events.tool!r}" if events.tool else "middleware"
     if _count_of_writes() > events.writes_before:
-        warn_once(
-            f"{subject} has written to its agent's state beside its result, so a resumed run lacks "
-            f"that change; {_USE_DURABLE}"
+        object_to(
+            f"{subject} has written to its agent's state beside its result, so a resumed run would "
+            "lack that change",
+            _USE_DURABLE,
         )
     update = outcome.update if isinstance(outcome, Command) else None
     has_checkpointer = bool(get_config().get("configurable", {}).get("__pregel_checkpointer"))
     if has_checkpointer and isinstance(update, dict) and update.keys() - {"messages"}:
-        warn_once(
-            f"{subject} updates the state of an agent with a checkpointer, so a resumed run may "
-            f"apply that update twice; {_USE_DURABLE}"
+        object_to(
+            f"{subject} updates the state of an agent with a checkpointer, so a resumed run could "
+            "apply that update twice",
+            _USE_DURABLE,
         )
     return fitted_to_step(stored(outcome))
 
@@ -345,13 +349,7 @@ class _Listener(BaseCallbackHandler):
         metadata = metadata or {}
         namespace = metadata.get("langgraph_checkpoint_ns")
         events = _EVENTS.get()
-        if events is None:
-            if (caller := _calling_middleware(metadata)) and _is_in_task_without_durable():
-                warn_once(
-                    f"{caller} calls a model outside the steps of MeshMiddleware, so that call is "
-                    f"not counted, and each resumed run repeats it; {_USE_DURABLE}"
-                )
-        elif events.tool and namespace not in {None, events.namespace}:
+        if events is not None and events.tool and namespace not in {None, events.namespace}:
             warn_once(
                 f"tool {events.tool!r} runs a sub-agent whose requests and tools are not stored, "
                 f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"
@@ -388,13 +386,31 @@ class _Listener(BaseCallbackHandler):
             events.error = error_for_handler(error)
 
 
-def _calling_middleware(metadata: dict[str, Any]) -> str | None:
-    """Name the middleware that makes a request with this *metadata*, if any is known to."""
-    node: str = metadata.get("langgraph_node", "")
-    if ".before_" in node or ".after_" in node:
-        return node
-    # A deep agent's summarizer has no node of its own.
-    return "a summarizer" if metadata.get("lc_source") == "summarization" else None
+class _MiddlewareMeter(Meter):
+    """Counts the requests that other middleware makes outside the steps, as for a summary."""
+
+    def __init__(self, callers_account: Callable[[], Account | None]) -> None:
+        super().__init__(callers_account)
+        self._requests: set[UUID] = set()
+
+    def account_at_start(self, request: UUID, metadata: dict[str, Any]) -> Account | None:
+        node: str = metadata.get("langgraph_node", "")
+        # A deep agent's summarizer has no node of its own.
+        if ".before_" in node or ".after_" in node or metadata.get("lc_source") == "summarization":
+            self._requests.add(request)
+            return super().account_at_start(request, metadata)
+        return None
+
+    def account_at_end(self, request: UUID) -> Account | None:
+        if request not in self._requests:
+            return None
+        self._requests.remove(request)
+        return super().account_at_end(request)
+
+
+def _account_outside_steps() -> Account | None:
+    is_outside = _EVENTS.get() is None and _is_in_task_without_durable()
+    return Account(Journal(current_task()), "") if is_outside else None
 
 
 def _is_in_task_without_durable() -> bool:
@@ -408,5 +424,6 @@ def _callers_account() -> Account | None:
 
 
 Meter(_callers_account).listen()
+_MiddlewareMeter(_account_outside_steps).listen()
 _LISTENER: Final = _Listener()
 register_configure_hook(ContextVar("mesh listener", default=_LISTENER), inheritable=True)

@@ -7,7 +7,8 @@ import sys
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.outputs import LLMResult
@@ -15,6 +16,7 @@ from langchain_core.tracers.context import register_configure_hook
 
 from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.responses import paid_before, reports_tokens
+from mesh.integrations.langchain_usage import restore_usage, wrap_clients
 
 
 class Work(NamedTuple):
@@ -83,6 +85,7 @@ class Meter(Listener):
 
     def __init__(self, callers_account: Callable[[], Account | None]) -> None:
         self._callers_account = callers_account
+        _meters.append(self)
 
     @property
     def ignore_llm(self) -> bool:
@@ -92,25 +95,31 @@ class Meter(Listener):
     def ignore_chat_model(self) -> bool:
         return self.ignore_llm
 
-    def _before_request(self, *_: Any, **__: Any) -> Work | None:
-        if (account := self._callers_account()) is None:
+    def account_at_start(self, request: UUID, metadata: dict[str, Any]) -> Account | None:  # noqa: ARG002
+        return self._callers_account()
+
+    def account_at_end(self, request: UUID) -> Account | None:  # noqa: ARG002
+        return self._callers_account()
+
+    def _before_request(self, *_: Any, run_id: UUID, **details: Any) -> Work | None:
+        if (account := self.account_at_start(run_id, details.get("metadata") or {})) is None:
             return None
+        wrap_clients(_is_metered)
         return Work(account.journal, partial(account.journal.allow_request, account.flag))
 
-    def _after_response(self, response: LLMResult, **_: Any) -> Work | None:
-        return self._count(_messages(response))
+    def _after_response(self, response: LLMResult, *, run_id: UUID, **_: Any) -> Work | None:
+        return self._count(run_id, _messages(response))
 
     def _after_error(
-        self, error: BaseException, *, response: LLMResult | None = None, **_: Any
+        self, error: BaseException, *, run_id: UUID, response: LLMResult | None = None, **_: Any
     ) -> Work | None:
         """Count a reply that the client could not parse, or what a stream has reported so far."""
         streamed = list(filter(reports_tokens, _messages(response))) if response else []
-        paid = paid_before(error) or streamed
-        return self._count(paid) if paid else None
+        return self._count(run_id, paid_before(error) or streamed)
 
-    def _count(self, responses: list[object]) -> Work | None:
-        account = self._callers_account()
-        if account is None or account.journal.is_settled:
+    def _count(self, request: UUID, responses: list[object]) -> Work | None:
+        account = self.account_at_end(request)
+        if account is None or account.journal.is_settled or not responses:
             return None
         account.journal.note_response(responses, account.provider)
         return Work(account.journal, account.journal.report_spending)
@@ -121,7 +130,17 @@ class Meter(Listener):
     on_llm_error: Any = callback(_after_error)
 
 
+_meters: Final[list[Meter]] = []
+
+
+def _is_metered() -> bool:
+    return not all(meter.ignore_llm for meter in _meters)
+
+
 def _messages(response: LLMResult) -> list[object]:
     # Each of a request's alternatives reports the usage of the whole request.
     firsts = [alternatives[0] for alternatives in response.generations if alternatives]
-    return [getattr(first, "message", first) for first in firsts]
+    messages = [getattr(first, "message", first) for first in firsts]
+    for message in messages:
+        restore_usage(message)
+    return messages

@@ -2,24 +2,43 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
 
+from crdt.classes import frozen
 from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.journal import Journal
-from mesh.core.emitted import VALUE_BYTES_MAX
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.core.errors import UsageError
 from mesh.core.json_values import value_or_text
 
-#: A character takes at most six bytes in JSON, so a piece of this length fits into one value.
-_PIECE_CHARACTERS: Final = VALUE_BYTES_MAX // 8
+
+@frozen
+class Reply:
+    """A reply that *step* has stored, and on which the agent has yet to decide."""
+
+    journal: Journal
+    step: Scope
+    text: str
+
+    def settle(self, accepted: str | None) -> None:
+        """Let the stream have the text that the agent has *accepted*; None rejects the reply."""
+        self.journal.settle_reply(self.step, self.text, accepted)
+
+
+def settle_together(parts: Sequence[Reply], accepted: str | None) -> None:
+    """Settle one reply that has taken several requests, as after a pause of the provider."""
+    is_unchanged = accepted == "".join(it.text for it in parts)
+    for part in parts:
+        if is_unchanged:
+            part.settle(part.text)
+        else:
+            part.settle(accepted if part is parts[-1] else None)
 
 
 def emit_text(request: object, text: str) -> None:
     """Emit a piece of the reply to *request*, which is any value that tells the requests apart."""
     if (handling := HANDLING.get()) is not None:
-        journal = Journal(handling.task)
-        for at in range(0, len(text), _PIECE_CHARACTERS):
-            journal.emit(text[at : at + _PIECE_CHARACTERS], request)
+        Journal(handling.task).emit_text(text, request)
 
 
 def emit_tool_call(request: object, tool: str, call_id: str | None, arguments: object) -> None:
@@ -36,6 +55,6 @@ def emit_tool_call(request: object, tool: str, call_id: str | None, arguments: o
 
 
 def withdraw_reply(request: object) -> None:
-    """Withdraw what has been emitted of a reply that has broken off."""
+    """Withdraw what has been emitted of a reply whose step is not stored yet."""
     if (handling := HANDLING.get()) is not None:
         Journal(handling.task).withdraw_reply(request)

@@ -53,7 +53,8 @@ One run:
   `response_fields` reads any client's objects, and `response_streams` joins a stream's events.
   `reported_costs` reads a stated cost, `usage_readers` the counts, and `unread_usage` the rest.
 - `trace` writes and reads the run's log.
-- `emitting` has `task.emit`, and `streaming` has `m.stream`.
+- `emitting` has `task.emit`, and `streaming` has `m.stream`. `revisions` takes a rejected reply out
+  of a stream.
 - `observer` describes a run to telemetry: `spans` gives OpenTelemetry the creations, runs and
   steps, and `log_fields` names the run in a log record.
 - `handler_context` knows to which handler or block the calling code belongs.

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core import step_keys
-from mesh.core.emitted import Mark, marks_in
+from mesh.core.emitted import Mark, marks_in, withdrawn_in
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.node.node import Node
 from mesh.node.output_server import RunKey
@@ -34,11 +34,18 @@ class _End(NamedTuple):
 
 
 class Marked(NamedTuple):
-    """A mark, the record that has it, and whether that record is in the task's line."""
+    """
+    A mark, and the record that has it.
+
+    Attributes:
+        is_kept: Its items stand: the record is in the task's line, and they are not withdrawn.
+        is_withdrawn: A later record of the line has withdrawn them, so no reader is to get them.
+    """
 
     mark: Mark
     record: Step
     is_kept: bool
+    is_withdrawn: bool
 
 
 def has_ended(node: Node, address: WorknodeId) -> bool:
@@ -178,12 +185,16 @@ def _marks(
     records = [(signer, step) for signer, step in stored if step.marks and step.original is None]
     if not records:
         return {}
-    kept = {step.source for step in _line(replica, task, finisher).steps}
+    line = _line(replica, task, finisher).steps
+    in_line = {step.source for step in line}
+    withdrawn = {name for step in line if step.marks for name in withdrawn_in(step.marks)}
     marks: dict[RunKey, list[Marked]] = {}
     for signer, step in records:
-        is_kept = step.source in kept
         of_run = marks.setdefault(RunKey(task, signer, step.attempt), [])
-        of_run += (Marked(mark, step, is_kept) for mark in marks_in(step.marks))
+        for mark in marks_in(step.marks):
+            is_withdrawn = mark.id in withdrawn
+            is_kept = step.source in in_line and not is_withdrawn
+            of_run.append(Marked(mark, step, is_kept, is_withdrawn))
     return marks
 
 

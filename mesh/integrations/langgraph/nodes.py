@@ -54,11 +54,13 @@ class Node:
     A running graph task.
 
     Attributes:
+        chain: Its id in LangChain's callbacks.
         is_stored: Whether its graph has checkpoints. If not, the graph task gets a new id in each
             run, and `scope` is the scope of the code that has called the graph.
     """
 
     graph: Graph
+    chain: UUID
     namespace: str
     scope: Scope
     is_stored: bool
@@ -116,7 +118,7 @@ class Nodes:
         scope = graph.scope if outer is None else self.journal.scope.innermost()
         if is_stored:
             scope = scope.unit(str(name), namespace)
-        node = Node(graph, namespace, scope, is_stored)
+        node = Node(graph, chain, namespace, scope, is_stored)
         self._by_namespace[namespace] = node
         self._by_chain[chain] = node
         if not is_stored:

@@ -12,6 +12,7 @@ offers. Outside a run of `MeshRunner`, those wrappers only pass their calls on.
 | `shared_loop` | The event loop of `run_sync` |
 | `turns` | The run and the request that the calling code belongs to |
 | `models` | Requests as steps, also streamed ones |
+| `meter` | The cost of a request, from the provider's own response |
 | `tools` | Tool calls as steps, and the tools that are refused |
 """
 

@@ -30,7 +30,7 @@ from agents.tool import (
 from agents.tool_context import ToolContext
 
 from mesh.api.sdk.errors import Fail, Snooze
-from mesh.integrations.agent_run import error_for_handler, setting, tool_name, warn_once
+from mesh.integrations.agent_run import error_for_handler, object_to, setting, tool_name
 from mesh.integrations.objects import NotStorable, restored, stored
 from mesh.integrations.openai_agents.turns import ACTIVE, PREPARED, Turns
 from mesh.integrations.rejected_calls import check_rejection_in_step
@@ -112,18 +112,19 @@ class _Calls:
                 output = await _invoke(self._in_step, context, arguments)
         finally:
             if inner.run is None and context.usage.requests > requests_before:
-                self._warn_if_sub_agent()
+                self._refuse_if_sub_agent()
         try:
             return stored(output)
         except NotStorable:
             return str(output)  # That is all that the model gets of it.
 
-    def _warn_if_sub_agent(self) -> None:
+    def _refuse_if_sub_agent(self) -> None:
         origin = get_function_tool_origin(self._original)
         if origin is not None and origin.type is ToolOriginType.AGENT_AS_TOOL:
-            warn_once(
+            object_to(
                 f"the calls of agent {origin.agent_name!r} are neither stored nor counted, since "
-                "its as_tool has a run_config; pass that to MeshRunner instead"
+                "its as_tool has a run_config",
+                "pass that to MeshRunner instead",
             )
 
     async def _on_error(self, context: Any, error: Exception) -> Any:

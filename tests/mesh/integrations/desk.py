@@ -92,6 +92,14 @@ class Desk:
             self.m.result(self.task)
         return failed.value.reason
 
+    def objection(self, handler):
+        """Return why the task fails; with `replay=False`, its only warning."""
+        if self.replay:
+            return self.failure(handler)
+        assert self.run(handler).stage == "done"
+        [warning] = self.warnings()
+        return warning
+
     def warnings(self):
         return [it.getMessage() for it in self.caplog.records if it.name == "mesh"]
 

@@ -104,7 +104,7 @@ class LangChain:
         if api == "anthropic":
             model = init_chat_model(CLAUDE)
         else:
-            model = init_chat_model(GPT, use_responses_api=api == "responses", stream_usage=True)
+            model = init_chat_model(GPT, use_responses_api=api == "responses")
         if is_structured:
             options["response_format"] = Summary
         middleware = [*before, MeshMiddleware(), *after]

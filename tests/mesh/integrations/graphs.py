@@ -13,7 +13,7 @@ class Notes(TypedDict, total=False):
 def chat_model():
     from langchain.chat_models import init_chat_model
 
-    return init_chat_model(GPT, use_responses_api=False, stream_usage=True)
+    return init_chat_model(GPT, use_responses_api=False)
 
 
 def plain_agent(*tools, name="support", **options):

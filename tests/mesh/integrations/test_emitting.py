@@ -40,7 +40,7 @@ def langgraph(tools, **options):
 
     from mesh.integrations.langgraph import durable
 
-    agent = durable(create_agent(init_chat_model(GPT, stream_usage=True), tools), **options)
+    agent = durable(create_agent(init_chat_model(GPT), tools), **options)
     config = {"callbacks": [BaseCallbackHandler()]}
 
     async def run(prompt):
@@ -194,7 +194,7 @@ def test_a_graph_emits_a_subgraphs_reply_once_and_not_that_of_a_tools_model(desk
         inner = create_agent(FakeListChatModel(responses=[f"Notes on {order}"]))
         return str(len((await inner.ainvoke({"messages": "Go"}))["messages"]))
 
-    support = create_agent(init_chat_model(GPT, stream_usage=True), [delegate])
+    support = create_agent(init_chat_model(GPT), [delegate])
     graph = StateGraph(MessagesState).add_node("support", support).add_edge(START, "support")
     agent = durable(graph.compile(), emit=True)
 

@@ -11,7 +11,6 @@ import pydantic
 import pytest
 
 import mesh
-from mesh.integrations.agent_run import warn_once
 from mesh.integrations.kept_state import names_to_keep
 from mesh.testing import rehearsals
 from tests.manual import page
@@ -107,7 +106,6 @@ def with_shared(function, context_class, attribute):
 @pytest.fixture(params=["pydantic_ai", "agents"])
 def kind(request):
     pytest.importorskip(request.param)
-    warn_once.cache_clear()
     return WithDeps if request.param == "pydantic_ai" else WithContext
 
 
@@ -258,11 +256,10 @@ def test_sub_agent_with_the_same_object_keeps_the_same_attributes(kind, model):
         assert rehearsal.run() == 59, rehearsal
 
 
-def test_change_of_another_attribute_gets_a_warning_that_names_keep(kind, desk):
+def test_change_of_another_attribute_is_refused_in_words_that_name_keep(kind, desk):
     agent = kind(discount, keep=["items"])
-    desk.run(lambda _: agent.run(in_turn(discount), Cart()))
-    (warning,) = desk.warnings()
-    assert "has changed its agent's Cart" in warning and "keep=" in warning
+    objection = desk.objection(lambda _: agent.run(in_turn(discount), Cart()))
+    assert "has changed its agent's Cart" in objection and "keep=" in objection
 
 
 @pytest.mark.parametrize("shared", [None, Address(), Cart(total=threading.Lock())])

@@ -23,12 +23,6 @@ def with_memory(*tools, **options):
     return LangChain(*tools, checkpointer=InMemorySaver(), **options)
 
 
-def the_warning(desk):
-    (warning,) = desk.warnings()
-    assert "durable(agent)" in warning
-    return warning
-
-
 def test_a_checkpointers_thread_has_each_message_once(desk):
     agent = with_memory(*desk.async_tools())
 
@@ -186,18 +180,17 @@ def test_an_interrupt_in_a_tool_names_its_replacement(desk):
     assert "confirm" in desk.failure(handler_of(LangChain(ask), "run", plan([call("ask")])))
 
 
-def test_a_summary_outside_the_steps_gets_a_warning(desk):
+def test_a_summary_outside_the_steps_is_counted(desk):
     from langchain.agents.middleware import SummarizationMiddleware
 
-    warn_once.cache_clear()
     summary = SummarizationMiddleware("gpt-4o", trigger=("messages", 3), keep=("messages", 1))
     agent = LangChain(after=[summary]).agent
     history = [("user", "Hello"), ("ai", "Hello"), ("user", plan())]
-    desk.run(lambda _: len(agent.invoke({"messages": history})))
-    assert "SummarizationMiddleware.before_model calls a model outside" in desk.warnings()[0]
+    desk.finish(lambda _: len(agent.invoke({"messages": history})))
+    assert desk.model.paid == 2
 
 
-def test_a_summary_around_the_steps_gets_a_warning(desk):
+def test_a_summary_around_the_steps_is_counted(desk):
     from langchain.agents.middleware import wrap_model_call
 
     # As the summarizer of a deep agent does, which comes before all other middleware.
@@ -206,10 +199,8 @@ def test_a_summary_around_the_steps_gets_a_warning(desk):
         await request.model.ainvoke(plan(), {"metadata": {"lc_source": "summarization"}})
         return await handler(request)
 
-    warn_once.cache_clear()
-    desk.run(handler_of(LangChain(before=[summarizing]), "run", plan()))
-    [warning] = desk.warnings()
-    assert "a summarizer calls a model outside" in warning
+    desk.finish(handler_of(LangChain(before=[summarizing]), "run", plan()))
+    assert desk.model.paid == 2
 
 
 def delegating_to_a_plain_agent(desk):
@@ -250,7 +241,7 @@ def test_a_blocking_request_in_an_async_tool_is_counted(desk):
 
 
 @pytest.mark.parametrize("way", ["beside its result", "twice"])
-def test_state_that_a_resumed_run_would_get_wrong_gets_a_warning(desk, way):
+def test_state_that_a_resumed_run_would_get_wrong_is_refused(desk, way):
     from langchain.agents import AgentState
     from langchain.tools import ToolRuntime
     from langchain_core.messages import ToolMessage
@@ -268,10 +259,9 @@ def test_state_that_a_resumed_run_would_get_wrong_gets_a_warning(desk, way):
         runtime.config["configurable"]["__pregel_send"]([("report", "findings")])
         return "written"
 
-    warn_once.cache_clear()
     agent = with_memory(write, state_schema=State).agent
-    desk.run(asking(agent, "invoke", plan([call("write")]), THREAD))
-    assert way in the_warning(desk)
+    objection = desk.objection(asking(agent, "invoke", plan([call("write")]), THREAD))
+    assert way in objection and "durable(agent)" in objection
 
 
 def test_in_a_durable_graph_the_middleware_counts_nothing_twice(desk):

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import pytest
 
 import mesh
-from mesh.integrations.agent_run import warn_once
 from tests.manual import page
 from tests.mesh.integrations.desk import results
 from tests.mesh.integrations.frameworks import OpenAiAgents, Summary
@@ -99,16 +98,15 @@ def test_the_users_error_function_and_filter_still_apply(desk):
     assert (last["instructions"], last["input"][-1]["output"]) == ("Be brief.", "sorry: unknown")
 
 
-def test_a_sub_agent_that_lacks_the_hooks_gets_a_warning(desk):
+def test_a_sub_agent_that_lacks_the_hooks_is_refused(desk):
     from agents import RunConfig
 
-    warn_once.cache_clear()
     clerk = OpenAiAgents(name="clerk").agent.as_tool("delegate", "Ask.", run_config=RunConfig())
-    desk.run(handler_of(OpenAiAgents(clerk), "run", plan([call("delegate", input=plan())])))
-    assert "agent 'clerk' are neither stored nor counted" in desk.warnings()[0]
+    handler = handler_of(OpenAiAgents(clerk), "run", plan([call("delegate", input=plan())]))
+    assert "agent 'clerk' are neither stored nor counted" in desk.objection(handler)
 
 
-def test_a_tool_that_changes_its_context_gets_a_warning(desk):
+def test_a_tool_that_changes_its_context_is_refused(desk):
     from agents import RunContextWrapper
 
     def note(run: RunContextWrapper[Summary]) -> Summary:
@@ -116,9 +114,11 @@ def test_a_tool_that_changes_its_context_gets_a_warning(desk):
         run.context.results.append("noted")
         return run.context
 
-    warn_once.cache_clear()
-    desk.run(lambda _: OpenAiAgents(note).run(plan([call("note")]), context=Summary(results=[])))
-    assert "has changed its agent's Summary" in desk.warnings()[0]
+    agent = OpenAiAgents(note)
+    objection = desk.objection(
+        lambda _: agent.run(plan([call("note")]), context=Summary(results=[]))
+    )
+    assert "has changed its agent's Summary" in objection
 
 
 def test_the_guides_hook_and_keep_give_each_run_the_same_context(desk):
@@ -142,7 +142,6 @@ def test_the_guides_hook_and_keep_give_each_run_the_same_context(desk):
         contexts.append(SimpleNamespace(seat=None))
         await triage.run(prompt, context=contexts[-1], keep=["seat"])
 
-    warn_once.cache_clear()
     desk.finish(handler)
     first, resumed = contexts
     assert (resumed.flight, resumed.seat, desk.look_ups) == (first.flight, "7A", [1])

@@ -82,16 +82,15 @@ def test_a_tools_image_reaches_the_model_in_each_run(desk):
     assert "data:image/png;base64,iVBOR/8=" in str(desk.model.bill.requests[2])
 
 
-def test_a_tool_that_changes_its_deps_gets_a_warning(desk):
+def test_a_tool_that_changes_its_deps_is_refused(desk):
     from pydantic_ai import RunContext
 
     def note(run: RunContext[list]):
         """Take a note."""
         run.deps.append("noted")
 
-    warn_once.cache_clear()
-    desk.run(lambda _: PydanticAi(note).run(plan([call("note")]), deps=[]))
-    assert "has changed its agent's list" in desk.warnings()[0]
+    objection = desk.objection(lambda _: PydanticAi(note).run(plan([call("note")]), deps=[]))
+    assert "has changed its agent's list" in objection
 
 
 def test_a_model_object_in_two_threads_gets_a_warning(desk):

@@ -1,4 +1,4 @@
-"""Two runs of an agent that differ only in what no later run compares get a warning."""
+"""Two runs of an agent that differ only in what no later run compares are objected to."""
 
 import pytest
 
@@ -8,8 +8,8 @@ from tests.mesh.integrations.model import plan
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(("orders", "warnings"), [("AB", 1), ("AA", 0)])
-def test_an_item_that_is_only_in_the_context_is_warned_of(framework, desk, orders, warnings):
+@pytest.mark.parametrize("orders", ["AB", "AA"])
+def test_an_item_that_is_only_in_the_context_is_objected_to(framework, desk, orders):
     agent = framework()
     option = "deps" if framework is PydanticAi else "context"
 
@@ -17,5 +17,7 @@ def test_an_item_that_is_only_in_the_context_is_warned_of(framework, desk, order
         for order in orders:
             await agent.run(plan(), **{option: {"order": order}})
 
-    assert desk.run(handler).stage == "done"
-    assert sum("is not compared" in it for it in desk.warnings()) == warnings
+    if orders == "AA":
+        desk.finish(handler)
+    else:
+        assert "is not compared" in desk.objection(handler)

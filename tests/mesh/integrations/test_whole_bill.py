@@ -14,6 +14,7 @@ from tests.mesh.integrations.frameworks import (
     Summary,
     own_event_loop,
 )
+from tests.mesh.integrations.hosts import ADVISOR, ITERATION_USD, add_iteration, change_replies
 from tests.mesh.integrations.model import call, plan
 
 pytestmark = [
@@ -23,7 +24,6 @@ pytestmark = [
 NO_TOOLS = plan()
 CHAT = f"openai-chat:{GPT}"
 FALLBACK = f"anthropic:{CLAUDE}"
-ADVISOR = "claude-opus-4-5"
 
 
 @pytest.fixture(autouse=True)
@@ -35,20 +35,6 @@ def _warn_again(monkeypatch):
 def desk(m, model, caplog):
     """A later run gets a step's error again only with `replay=True`."""
     return Desk(m, model, caplog, replay=True)
-
-
-def change_replies(model, change, extra_usd=0.0):
-    """Let *change* edit the events and the whole of each reply, which then costs more."""
-    answer = model.answer
-
-    def changed(path, request):
-        status, events, whole = answer(path, request)
-        if status == 200:
-            change(events, whole)
-            model.bill.usd += extra_usd
-        return status, events, whole
-
-    model.answer = changed
 
 
 def twice(run):
@@ -168,20 +154,6 @@ def test_spend_counts_rejected_replies_once_without_the_integration(
     assert cost_of(m, swarm) == pytest.approx(model.bill.usd, rel=0.001)
 
 
-def add_iteration(kind, model, then="message"):
-    def change(events, whole):
-        further = {"type": kind, "model": model, "input_tokens": 50_000, "output_tokens": 6_000}
-        further |= {"cache_creation_input_tokens": 0, "cache_read_input_tokens": 0}
-        last = {**whole["usage"], "type": then, "model": CLAUDE}
-        whole["usage"]["iterations"] = events[-2]["usage"]["iterations"] = [further, last]
-
-    return change
-
-
-#: The list price of that iteration with the advisor's model.
-ITERATION_USD = (50_000 * 5 + 6_000 * 25) / 1e6
-
-
 @pytest.mark.parametrize("is_streamed", [False, True])
 def test_pydantic_ais_advisor_counts_at_its_own_price(desk, is_streamed):
     from pydantic_ai import Agent
@@ -213,21 +185,20 @@ def test_langchain_counts_anthropics_further_requests(desk, kind, then):
     assert desk.finish(twice(lambda: agent.run(NO_TOOLS))) == "answered"
 
 
-def test_a_stream_of_langchain_warns_of_the_usage_that_it_has_dropped(desk):
+def test_a_stream_of_langchain_counts_anthropics_searches(desk):
     pytest.importorskip("langchain")
 
     def search(events, _whole):
+        events[-2]["usage"] = {**events[-2]["usage"], "server_tool_use": {"web_search_requests": 2}}
         block = {"type": "web_search_tool_result", "tool_use_id": "srvtoolu_1", "content": []}
         events[-2:-2] = [
             {"type": "content_block_start", "index": 1, "content_block": block},
             {"type": "content_block_stop", "index": 1},
         ]
 
-    change_replies(desk.model, search)
+    change_replies(desk.model, search, 0.02)
     agent = LangChain(*desk.async_tools(), api="anthropic")
-    assert desk.run(twice(lambda: agent.stream(NO_TOOLS))).stage == "done"
-    [warning] = desk.warnings()
-    assert "leaves out the cost of Anthropic's web_search" in warning
+    assert desk.finish(twice(lambda: agent.stream(NO_TOOLS))) == "answered"
 
 
 def search_once_and_open_pages(events, whole):
