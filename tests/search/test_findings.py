@@ -119,6 +119,18 @@ def test_a_result_that_beats_a_reopening_has_read_its_message():
 
 
 @pytest.mark.full
+def test_a_pause_holds_a_task_whose_claim_waits_for_a_silent_peer():
+    events = [(4, "pause", "a"), (20, "resume", "a")]
+    found = scenario([["sleep", 2], ["step", 0]], events, Regions={"T0": "eu"})
+    found["events"] = [event_of(1.5, "silence", "b"), *found["events"], event_of(21, "heal", "b")]
+    outcome = play(found)
+    assert outcome.violations == []
+    pause, resume, *_ = outcome.history.acks("pause", "resume")
+    starts = [run.start for run in outcome.history.runs["T0"] if run.host == "a"]
+    assert starts and not any(pause["t"] < start < resume["began"] for start in starts)
+
+
+@pytest.mark.full
 def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
     child = [["step", 0], ["step", 0], ["sleep", 2], ["step", 0]]
     features = {"Budget": {"calls": 8, "calls_per_task": None}}

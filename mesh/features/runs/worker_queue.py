@@ -65,6 +65,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_registry import Registration
+from mesh.worknode import stops
 from mesh.worknode.gates import VALIDATE
 from mesh.worknode.obstacles import column_of
 from mesh.worknode.pruned import is_stub
@@ -276,6 +277,7 @@ class _Waiter:
             wanted = self._groups.narrowed(self.context, task_filter)
             wanted = evolve(wanted, accept=accept, is_loop=True, remembers=True)
             hiccups.warn_if_alone(self.context)
+            has_peers = bool(node.beats.links)
             node.services.get(Jobs).note(self.context.session, wanted)
             try:
                 view = await claim_best(
@@ -312,8 +314,10 @@ class _Waiter:
                     return None
                 if await _fail_if_taken_too_often(self.context, view):
                     continue
-                may_start = await self._outlasts_hiccup(*_run_of(view))
-                return self._hand_out(view) if may_start else None
+                task, attempt = _run_of(view)
+                may_start = await self._outlasts_hiccup(task, attempt)
+                is_paused = may_start and has_peers and await _release_if_paused(self.context, task)
+                return self._hand_out(view) if may_start and not is_paused else None
 
     def _hand_out(self, view: WorkView) -> WorkerClaim:
         if self.loop is None:
@@ -455,6 +459,14 @@ class _Waiter:
 def _is_only_a_step(event: Event | Reset) -> bool:
     """Whether *event* only reports a stored step. That is frequent, and makes no task ready."""
     return isinstance(event, Event) and event.type == "node.updated" and is_step_change(event.data)
+
+
+async def _release_if_paused(context: Context, task: WorknodeId) -> bool:
+    """Release a task that was paused while its claim waited for peers. Return whether it was."""
+    if context.node.tasks.barrier(task, stops.OFFER, stops.Paused, stops.Braked) is None:
+        return False
+    await context.submit([ReleaseTask(task)])
+    return True
 
 
 async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:
