@@ -50,7 +50,7 @@ def is_revoked_from(replica: Replica, author: NodeKey, task: WorknodeId) -> bool
 
 
 def parked_claimant(replica: Replica, task: WorknodeId, wall_ms: int) -> NodeKey | None:
-    """Return a node that may claim *task*, and whose claim or result is parked and due soon."""
+    """Return a node that may claim *task*, and whose claim, step or result is parked and due."""
     table = replica.table
     for n in replica.entry_store.parked_runs.of(task, wall_ms):
         if table.verdicts[n] == Verdict.COUNTS and may_claim(replica, table.authors[n], task):

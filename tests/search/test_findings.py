@@ -131,6 +131,14 @@ def test_a_pause_holds_a_task_whose_claim_waits_for_a_silent_peer():
 
 
 @pytest.mark.full
+def test_a_host_whose_clock_is_behind_takes_over_no_task_whose_steps_it_has_parked():
+    events = [(1, "clock", "a", -150), (1, "clock", "c", -150), (6, "kill", "b"), (40, "heal", "a")]
+    outcome = play(on_three_hosts([["step", 3], ["step", 9]], *events, (41, "start", "b")))
+    assert outcome.violations == []
+    assert [effect["step"] for effect in outcome.history["effect"]].count("step0") == 1
+
+
+@pytest.mark.full
 def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
     child = [["step", 0], ["step", 0], ["sleep", 2], ["step", 0]]
     features = {"Budget": {"calls": 8, "calls_per_task": None}}

@@ -1,5 +1,5 @@
 """
-The claims and results among the parked entries, which no task's state shows yet.
+The claims, steps and results among the parked entries, which no task's state shows yet.
 
 A node whose clock is behind parks what the others write, so their tasks look free to it. This index
 lets it leave those tasks alone.
@@ -13,14 +13,21 @@ from typing import Final
 
 from capability.data_body import Data, parse_op
 from capability.ids import WorknodeId
-from capability.ops import OP_CLAIM, OP_RESULT
+from capability.ops import OP_CLAIM, OP_RESULT, Append, Op
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.worknode.steps import STEPS
 
 #: An entry that is due later than this holds no task, so that one clock that is far ahead cannot
 #: stop a swarm. A guess: longer than a clock drifts, and shorter than a wrong time zone.
 DUE_MS_MAX: Final = 600_000
+
+
+def _belongs_to_a_run(op: Op) -> bool:
+    if isinstance(op.payload, Append):
+        return (op.payload.ns, op.payload.name) == STEPS[:2]
+    return op.code in {OP_CLAIM, OP_RESULT}
 
 
 @define
@@ -61,6 +68,6 @@ class ParkedRuns:
             return
         for index in data.others():
             op = parse_op(data, index)
-            if op is not None and op.code in {OP_CLAIM, OP_RESULT}:
+            if op is not None and _belongs_to_a_run(op):
                 self._tasks.setdefault(n, set()).add(op.node)
                 self._entries.setdefault(op.node, {})[n] = hlc

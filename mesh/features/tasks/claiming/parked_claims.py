@@ -1,4 +1,4 @@
-"""A task whose claim or result is parked here is not free, although this replica shows it so."""
+"""A task whose claim, step or result is parked here is not free, though the replica shows it so."""
 
 from __future__ import annotations
 
