@@ -15,7 +15,7 @@ import pickle
 import sys
 import time
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from attrs import frozen
 
@@ -75,7 +75,13 @@ def _admit(store: SqliteStore, replica: Replica, count: int, now: Now) -> list[A
     return authors
 
 
-def write(recording: Recording, home: Path, tasks: int, seconds: float) -> dict[str, object]:
+def write(
+    recording: Recording,
+    home: Path,
+    tasks: int,
+    seconds: float = math.inf,
+    machines: int = MACHINES_MAX,
+) -> dict[str, Any]:
     """Replay rounds until the home has *tasks* tasks, or for *seconds* of CPU time."""
     script, rounds = Script(recording), math.ceil(tasks / recording.tasks)
     round_ms = recording.tasks * _TASK_MS
@@ -85,8 +91,8 @@ def write(recording: Recording, home: Path, tasks: int, seconds: float) -> dict[
         # The signatures are valid, and checking them would take a fifth of the time.
         options = {"verifier": Verifier(verify=lambda *_: True), "now": now}
         replica = Replica.load(store, signer=SeedSigner(Home.open(home).seed()), **options)
-        authors = _admit(store, replica, MACHINES_MAX + len(recording.authors), now)
-        player = Player(script, log, authors[MACHINES_MAX:])
+        authors = _admit(store, replica, machines + len(recording.authors), now)
+        player = Player(script, log, authors[machines:])
         for done in range(rounds + 1):
             now = Now((done + 1) * round_ms, began_ms + (done + 1) * round_ms)
             templates = script.round if done else script.setup
@@ -95,14 +101,14 @@ def write(recording: Recording, home: Path, tasks: int, seconds: float) -> dict[
             outcome, effects, offence = replica.receive(batch, now)
             assert not offence and len(outcome.stored) == len(batch), (offence, outcome.refused)
             _commit(store, replica, effects + replica.snapshot(least=_SNAPSHOT_ENTRIES))
-            if done % _PROGRESS_ROUNDS == 0:
+            if done and done % _PROGRESS_ROUNDS == 0:
                 print(f"  {done * recording.tasks:,} of {tasks:,} tasks", file=sys.stderr)
                 gc.collect()
                 gc.freeze()
             if time.process_time() > seconds:
                 break
         _commit(store, replica, replica.snapshot(least=1))
-    ids = (log.mesh_id, *(author.leaf for author in authors[:MACHINES_MAX]))
+    ids = (log.mesh_id, *(author.leaf for author in authors[:machines]))
     return {"rounds": done, "ids": [each.hex() for each in ids]}
 
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import defaultdict
+from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Any, Final
 
@@ -154,25 +155,25 @@ class Peers:
         self.uncopied_s[digest] = trio.current_time()
         return True
 
-    async def connect(self, address: tuple[str, int]) -> None:
+    async def connect(self, open_stream: Callable[[], Awaitable[trio.SocketStream]]) -> None:
         """Open the links, and shape the broadcast trees."""
         keys = tuple(sorted(self._numbers))
         for author in self._authors[:_SOURCES]:
-            link = await self._dial(address, author.signer)
+            link = await self._shake_hands(await open_stream(), author.signer)
             link.send(Prune(keys, rest=True))
             link.send(Relay(wanted=False, authors=keys))
             self._nursery.start_soon(self._announce, len(self._links), link)
             self._links.append(link)
             if self._has_bursts:
                 self._nursery.start_soon(self._send_bursts, link)
-        link = await self._dial(address, self._observer)
+        link = await self._shake_hands(await open_stream(), self._observer)
         self._nursery.start_soon(self._beat, self._observer, link)
         for source in self._links:
             await source.compared.wait()
 
-    async def _dial(self, address: tuple[str, int], signer: SeedSigner) -> _Link:
+    async def _shake_hands(self, stream: trio.SocketStream, signer: SeedSigner) -> _Link:
         keys = ChannelKeys.create(signer, self._log.mesh_id)
-        stream, channel = await trio.open_tcp_stream(*address), keys.channel(outbound=True)
+        channel = keys.channel(outbound=True)
         await run_handshake(stream, channel, keys, expected=None)
         link, root = _Link(signer.public, stream, channel), bytes(32)
         features = (hello.PROTO_MIN, hello.PROTO_MAX, hello.FEATURES, SOFTWARE, hello.RULES_VERSION)

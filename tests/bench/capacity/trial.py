@@ -9,6 +9,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -220,7 +221,7 @@ async def _steps(
         peers = Peers(aged, nursery, has_bursts=aged.version == CURRENT)
         nursery.start_soon(local.feed)
         await trio.to_thread.run_sync(wait_until, local.have_started, "the workers' first tasks")
-        await peers.connect((host, int(port)))
+        await peers.connect(partial(trio.open_tcp_stream, host, int(port)))
         until_s = trio.current_time() + plan.search_s
         search = iter(lambda: next_machines(steps, plan.near, peers.most), None)
         for machines in plan.machines or search:

@@ -124,7 +124,7 @@ async def _measure(clock: CpuClock, aged: AgedHome, load: Load, port: int) -> Co
     home, delays_s = aged.path, list[float]()
     async with trio.open_nursery() as nursery:
         peers = Peers(aged, nursery, has_bursts=load.has_bursts)
-        await peers.connect(("127.0.0.1", port))
+        await peers.connect(partial(trio.open_tcp_stream, "127.0.0.1", port))
         await peers.grow(load.machines)
         project = (await _ask(home, "create", title="Local", kind="project"))["id"]
         await trio.sleep(max(LOAD_S, _SETTLE_S))
