@@ -9,6 +9,11 @@ from __future__ import annotations
 import hashlib
 from typing import Final, NewType
 
+from crdt.memo import memoized
+
+#: A task's ids are derived several times in a row. A guess.
+_RECENT_IDS_MAX: Final = 1_024
+
 #: The 16-byte id of an item.
 WorknodeId = NewType("WorknodeId", bytes)
 #: The 32-byte public key that identifies a node and signs its entries.
@@ -63,6 +68,7 @@ def body_hash(body: bytes) -> bytes:
     return digest(DOMAIN_BODY, body)
 
 
+@memoized(_RECENT_IDS_MAX)
 def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
     """
     Return the 16-byte id of the item created under *parent* with this key.
@@ -92,6 +98,7 @@ def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 
+@memoized(_RECENT_IDS_MAX)
 def session_id(name: str) -> bytes:
     """Hash a local agent's name to its 16-byte id. The empty name (the node itself) gives b""."""
     return digest(DOMAIN_SESSION, name.encode(), WORKNODE_BYTES) if name else b""

@@ -38,7 +38,7 @@ What a running node uses:
 
 `codec` and `states` are the canonical encodings of values and of lattices: equal ones have equal
 bytes. `encoded` reads the values that a lattice stores in that form. `errors` has the exceptions,
-and `classes` makes attrs classes faster to define and construct.
+`classes` makes attrs classes faster to define and construct, and `memo` caches pure functions.
 """
 
 from crdt import codec, hlc, lattice

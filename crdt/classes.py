@@ -69,10 +69,13 @@ def _wrap_decorator(decorator: Callable[..., Any]) -> Callable[..., Any]:
     return decorate
 
 
-def _statically_frozen(cls: Any) -> Any:
+def _statically_frozen(cls: Any = None, **options: Any) -> Any:
+    if cls is None:
+        return partial(_statically_frozen, **options)
     cls.__repr__ = cls.__dict__.get("__repr__", _repr)
     decorator = attrs.frozen if checks_every_write else attrs.define
-    return _compared_by_fields(decorator(cls, eq=False), is_frozen=True)
+    made = decorator(cls, **{**options, "eq": False})
+    return _compared_by_fields(made, is_frozen=True) if options.get("eq", True) else made
 
 
 if TYPE_CHECKING:

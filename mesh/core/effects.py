@@ -8,21 +8,21 @@ records are on disk, and not at all if the commit fails.
 from __future__ import annotations
 
 from capability.ids import NodeKey
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from mesh.core.errors import MeshError
 from mesh.core.events import Event
 from mesh.core.inputs import Address
 from mesh.core.records import Record
 
 
-@frozen
+@statically_frozen
 class Persist:
     """An instruction to write these records to the database, in the current transaction."""
 
     records: tuple[Record, ...]
 
 
-@frozen
+@statically_frozen
 class Send:
     """
     Send a message on a link. It is lost if that has closed.
@@ -36,7 +36,7 @@ class Send:
     is_ahead: bool = False
 
 
-@frozen
+@statically_frozen
 class Connect:
     """An instruction to connect to a peer. `node` is the public key it must have, if known."""
 
@@ -44,7 +44,7 @@ class Connect:
     node: NodeKey | None
 
 
-@frozen
+@statically_frozen
 class Disconnect:
     """Close a link, after sending the peer the reason."""
 
@@ -52,14 +52,14 @@ class Disconnect:
     reason: str
 
 
-@frozen
+@statically_frozen
 class Emit:
     """An instruction to deliver events to subscribers. The events are already stored."""
 
     events: tuple[Event, ...]
 
 
-@frozen
+@statically_frozen
 class Reply:
     """The response to one local request. Success means that its changes are safely on disk."""
 
@@ -68,7 +68,7 @@ class Reply:
     error: MeshError | None = None
 
 
-@frozen
+@statically_frozen
 class Log:
     """An instruction to write a diagnostic log line with a `logging` level and flat fields."""
 
@@ -77,7 +77,7 @@ class Log:
     fields: tuple[tuple[str, object], ...] = ()
 
 
-@frozen
+@statically_frozen
 class ReadRange:
     """An instruction to read part of a local file for a peer. `RangeRead` reports the result."""
 
@@ -87,7 +87,7 @@ class ReadRange:
     length: int
 
 
-@frozen
+@statically_frozen
 class StoreRange:
     """
     Append to a download if it ends at *offset*, and answer with `RangeStored`.

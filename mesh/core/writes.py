@@ -8,11 +8,11 @@ in from the kind's schema. Values follow the value grammar in docs/development/f
 from __future__ import annotations
 
 from capability.ids import WorknodeId
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from crdt.codec import Value
 
 
-@frozen
+@statically_frozen
 class Create:
     """
     Create an item under *parent*.
@@ -31,7 +31,7 @@ class Create:
     is_exclusive: bool = False
 
 
-@frozen
+@statically_frozen
 class Move:
     """
     Move the item *node* under *parent*, or under TRASH to archive it.
@@ -44,7 +44,7 @@ class Move:
     position: bytes = b""
 
 
-@frozen
+@statically_frozen
 class SetRegister:
     """
     Set a last-writer-wins field. None unsets it.
@@ -60,7 +60,7 @@ class SetRegister:
     at_ms: int | None = None
 
 
-@frozen
+@statically_frozen
 class SetMulti:
     """A request to set a multi-value field: it replaces the values seen, not concurrent ones."""
 
@@ -70,7 +70,7 @@ class SetMulti:
     value: Value
 
 
-@frozen
+@statically_frozen
 class AddToSet:
     """Add a value to a set. An add wins over a concurrent remove."""
 
@@ -80,7 +80,7 @@ class AddToSet:
     value: Value
 
 
-@frozen
+@statically_frozen
 class RemoveFromSet:
     """Remove the adds of *value* that this node has observed."""
 
@@ -90,7 +90,7 @@ class RemoveFromSet:
     value: Value
 
 
-@frozen
+@statically_frozen
 class Increment:
     """Add a signed amount to a counter."""
 
@@ -100,7 +100,7 @@ class Increment:
     amount: int
 
 
-@frozen
+@statically_frozen
 class Append:
     """Append a value to an append-only list, such as comments."""
 
@@ -110,7 +110,7 @@ class Append:
     value: Value
 
 
-@frozen
+@statically_frozen
 class ClaimTask:
     """
     Claim the task *node* for the calling agent; ignored if it already has it.
@@ -126,7 +126,7 @@ class ClaimTask:
     attempt: int | None = None
 
 
-@frozen
+@statically_frozen
 class ReleaseTask:
     """
     A request to release the calling agent's claim on the task *node*, if it has one.
@@ -138,7 +138,7 @@ class ReleaseTask:
     by_right: bool = False
 
 
-@frozen
+@statically_frozen
 class FinishTask:
     """
     A request to record that an agent's work on a task succeeded (*ok*) or failed.

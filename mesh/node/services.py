@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TypeVar, cast
+from typing import Any, TypeVar
 
 _Service = TypeVar("_Service")
 
@@ -18,7 +18,7 @@ class Services:
     """
 
     def __init__(self) -> None:
-        self._by_class: dict[type, object] = {}
+        self._by_class: dict[type, Any] = {}
         self._closing = ExitStack()
 
     def on_close(self, callback: Callable[[], None]) -> None:
@@ -40,9 +40,9 @@ class Services:
 
     def find(self, cls: type[_Service]) -> _Service | None:
         """Return the service of this class, or None if it has not been started."""
-        return cast("_Service | None", self._by_class.get(cls))
+        return self._by_class.get(cls)
 
     def get(self, cls: type[_Service], create: Callable[[], _Service] | None = None) -> _Service:
         """Return the service of this class, created on first use by *create* or by `cls()`."""
-        service = self.find(cls)
+        service: _Service | None = self._by_class.get(cls)
         return self.add((create or cls)()) if service is None else service

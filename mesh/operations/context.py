@@ -8,7 +8,7 @@ from pkgutil import resolve_name
 from typing import Any, Final
 
 from capability.ids import NodeKey, WorknodeId
-from crdt.classes import field, frozen
+from crdt.classes import field, statically_frozen
 from mesh.core.inputs import EVENTUAL
 from mesh.core.writes import Write
 from mesh.node.node import Node
@@ -57,7 +57,7 @@ def _cannot_stop() -> None:
     raise AssertionError("only a running node can be stopped")
 
 
-@frozen(eq=False)
+@statically_frozen(eq=False)
 class Context:
     """
     Everything that a handler receives besides its arguments.

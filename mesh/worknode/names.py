@@ -15,7 +15,7 @@ from typing import Final, TypedDict
 
 from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.classes import define, field, frozen
+from crdt.classes import define, field, statically_frozen
 from mesh.core.limits import TREE_DEPTH_MAX
 from mesh.worknode.reading import FieldReader, Readable, read_fields
 from mesh.worknode.record import STUB
@@ -156,7 +156,7 @@ def is_archived(store: Store, node: WorknodeId) -> bool:
     return any(parent == TRASH for parent in ancestors_of(store, node))
 
 
-@frozen
+@statically_frozen
 class PathInfo:
     """
     An item's path, whether the item is archived, and the number of path components.

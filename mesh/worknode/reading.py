@@ -25,7 +25,7 @@ from crdt.cells import (
     dot_entry,
     dot_index,
 )
-from crdt.classes import frozen
+from crdt.classes import frozen, statically_frozen
 from crdt.codec import encode
 from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided_values
@@ -97,7 +97,7 @@ class Readable(Protocol):
     def body_of(self, entry_id: bytes) -> bytes: ...
 
 
-@frozen
+@statically_frozen
 class FieldReader:
     """Reads the fields of one item, including buffered writes."""
 
@@ -196,17 +196,19 @@ class Gossiped:
 
 def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     """Return a reader of an item's fields. It may or may not reflect later changes."""
-    record = replica.store.worknodes.get(node)
+    store = replica.store
+    record = store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
         return FieldReader(_NO_CELLS, rows)
-    task_state = record.task_state(replica.store.order)
-    status = status_of(record, task_state) if task_state.highest_attempt else None
-    author = _working_node(replica, node, record) if replica.store.reported else None
-    if author is not None and node in (reported := replica.store.reported.get(author, {})):
+    status = None
+    if record.steps and (task_state := record.task_state(store.order)).highest_attempt:
+        status = status_of(record, task_state)
+    author = _working_node(replica, node, record) if store.reported else None
+    if author is not None and node in (reported := store.reported.get(author, {})):
         hlc, percent = reported[node]
         rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
-    signed = decided_values(replica.store, node) if DECISIONS in record.cells else None
+    signed = decided_values(store, node) if DECISIONS in record.cells else None
     return FieldReader(record.cells, rows, status, signed, (replica, node))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import MODE_CONSENSUS, NS_COMMENT, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
 from capability.succession import Seat, seats
 from crdt.cells import (
@@ -63,6 +63,15 @@ _LINKS: Final[frozenset[CellKey]] = frozenset(
 )
 
 
+def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
+    """Always raise; a placeholder callback that a task without operations never calls."""
+    raise AssertionError("the log entry order was requested for a task that has no operations")
+
+
+#: The state of every item without task operations. Never modified.
+INITIAL_STATE: Final = TaskState(_no_order)
+
+
 @statically_frozen
 class Creation:
     """One valid create operation: the item's kind, position and time."""
@@ -115,6 +124,8 @@ class Worknode:
 
     def task_state(self, order: EntryOrder) -> TaskState:
         """Return the task state. Cost: O(1), unless a step has arrived out of order."""
+        if self._task_state is not None and not self._state_inputs:
+            return self._task_state
         if self.is_exclusive:
             # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
@@ -124,12 +135,15 @@ class Worknode:
                 self._state_inputs = made_of
             return self._task_state
         if not self.steps:
-            # Do not cache it: most items have no steps, and it would add half to their size.
-            return TaskState(order)
-        if self._task_state is None or self._state_inputs:
-            self._task_state = TaskState.replay(self.steps, order)
-            self._state_inputs = ()
+            return INITIAL_STATE
+        self._task_state = TaskState.replay(self.steps, order)
+        self._state_inputs = ()
         return self._task_state
+
+    def create(self, at: Dot, creation: Creation) -> None:
+        """Add a create operation, which may make the task exclusive."""
+        self.creates[at] = creation
+        self._task_state = None
 
     @property
     def is_exclusive(self) -> bool:

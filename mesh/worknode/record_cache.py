@@ -71,13 +71,13 @@ class RecordCache(Generic[Record]):
 
     def get(self, node: WorknodeId) -> Record | None:
         """Return an item's record for reading, or None. Changes to the object may be lost."""
-        record = self.unpacked(node)
-        if record is None and node not in self._recent:
+        if node in self._hot:
+            return self._hot[node]
+        if node not in self._recent:
             packed = self.packed(node)
-            record = None if packed is None else self._open(node, packed)
-            self._recent[node] = record
+            self._recent[node] = None if packed is None else self._open(node, packed)
             drop_oldest(self._recent, _RECENT_MAX)
-        return record
+        return self._recent[node]
 
     def unpacked(self, node: WorknodeId) -> Record | None:
         """Return an item's record for reading if it is already deserialized; otherwise None."""

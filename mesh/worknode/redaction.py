@@ -95,6 +95,8 @@ def secrets_of(replica: Redactable) -> list[str]:
 
     They include each secret as it appears in a title or path that was derived from it and stored.
     """
+    if replica.store.cell(replica.store.root, REDACTIONS) is None:
+        return []
     return with_derived_forms(redactions(replica).values())
 
 

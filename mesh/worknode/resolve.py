@@ -62,8 +62,10 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
         NotFound: Nothing matches.
         UsageError: Several items match; the message lists them.
     """
-    text = text.strip()
     store = replica.store
+    if (whole := id_bytes(text)) is not None and store.exists(whole):
+        return whole
+    text = text.strip()
     if text in {".", "/"}:
         return store.root
     if not text:

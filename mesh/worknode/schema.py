@@ -157,9 +157,10 @@ class Kind:
 
     def field(self, name: str) -> Field | None:
         """Return this type's field *name*, by its current or its pre-rename name; else None."""
-        return next(
-            (field for field in self.fields if name in (field.name, field.renamed or None)), None
-        )
+        for known in self.fields:
+            if name == known.name or (known.renamed and name == known.renamed):
+                return known
+        return None
 
     def to_value(self) -> Value:
         """Encode this kind for storage in the root's `kind:NAME` configuration field."""

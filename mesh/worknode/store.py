@@ -44,6 +44,7 @@ from mesh.worknode.origins import Origin, Origins
 from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
     CLAIMABLE,
+    INITIAL_STATE,
     STUB,
     Creation,
     Worknode,
@@ -105,6 +106,8 @@ class Store:
     dot_id: Callable[[Dot], bytes]
     origins: OriginIndex = field(init=False)
     worknodes: RecordCache[Worknode] = field(init=False)
+    #: `worknodes.hot()`, from which the most frequent reads take a record without a call.
+    _hot: Mapping[WorknodeId, Worknode] = field(init=False, repr=False, eq=False)
     _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
     dirty: set[WorknodeId] = field(factory=set)
     #: What other nodes have gossiped. It is neither stored nor hashed.
@@ -137,6 +140,7 @@ class Store:
 
     def __attrs_post_init__(self) -> None:
         self.worknodes = RecordCache(partial(pack_record, order=self.order), unpack_record)
+        self._hot = self.worknodes.hot()
         self.origins = OriginIndex(self.pages)
 
     @property
@@ -271,12 +275,13 @@ class Store:
 
     def _stamp(self, node: WorknodeId, hlc: int, at: Dot) -> Worknode:
         record = self.touch(node)
-        record.updated = max(record.updated, (hlc, dot_entry(at)))
+        if (stamp := (hlc, at >> DOT_INDEX_BITS)) > record.updated:
+            record.updated = stamp
         return record
 
     def create(self, node: WorknodeId, at: Dot, creation: Creation) -> None:
         """Apply a valid create operation."""
-        self._stamp(node, creation.hlc, at).creates[at] = creation
+        self._stamp(node, creation.hlc, at).create(at, creation)
         # The order of siblings also depends on their creation.
         self._touch_child(node)
 
@@ -367,7 +372,7 @@ class Store:
         If the task was never claimed, its `status` field applies instead of the status here.
         """
         record = self.worknodes.get(node)
-        return TaskState(self.order) if record is None else record.task_state(self.order)
+        return INITIAL_STATE if record is None else record.task_state(self.order)
 
     def key(self, key: CellKey) -> CellKey:
         """Intern a cell key: a million fields share about a hundred keys."""
@@ -446,11 +451,9 @@ class Store:
 
     def exists(self, node: WorknodeId) -> bool:
         """Return whether an item has a valid create operation, or is the root."""
-        mark = self.worknodes.mark(node)
-        if mark is not None:
-            return node == self.root or is_created(mark)
-        record = self.worknodes.get(node)
-        return node == self.root or (record is not None and bool(record.creates))
+        if node in self._hot:
+            return node == self.root or bool(self._hot[node].creates)
+        return node == self.root or is_created(self.worknodes.mark(node) or 0)
 
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
         """
@@ -458,12 +461,15 @@ class Store:
 
         Of several, that is the one with the lowest id. A stub counts only if there is no other.
         """
-        creates = self._creates(node)
-        if len(creates) < 2:
-            return next(iter(creates.items()), None)
+        creates = self._hot[node].creates if node in self._hot else self._cold_creates(node)
+        if len(creates) == 1:
+            (only,) = creates.items()
+            return only
+        if not creates:
+            return None
         return min(creates.items(), key=lambda it: (it[1].kind == STUB, self.dot_id(it[0])))
 
-    def _creates(self, node: WorknodeId) -> Mapping[Dot, Creation]:
+    def _cold_creates(self, node: WorknodeId) -> Mapping[Dot, Creation]:
         record = self.worknodes.unpacked(node)
         if record is not None:
             return record.creates
@@ -471,7 +477,8 @@ class Store:
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
         """Return an item's current parent; None for the root and for an unknown item."""
-        return self.tree.parent(node)
+        tree = self.tree if self._queued_origins or self._queued_moves else self._tree
+        return tree.parent(node)
 
     @property
     def may_displace(self) -> bool:

@@ -22,6 +22,7 @@ from capability.values import (
     TAG_PAIRS,
     Value,
 )
+from crdt.memo import memoized
 from mesh.core.errors import UsageError
 from mesh.core.id_alphabet import ID_ALPHABET
 
@@ -52,8 +53,13 @@ _SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 #: The longest duration: a hundred years.
 _SECONDS_MAX: Final = 100 * 366 * 86_400
 _JSON_DEPTH_MAX: Final = 12
+#: Ids whose other form is remembered: those of the open tasks of a few maps.
+_IDS_MAX: Final = 4_096
+#: Likewise for instants, which the tasks of one request share.
+_INSTANTS_MAX: Final = 256
 
 
+@memoized(_IDS_MAX)
 def id_text(node: WorknodeId) -> str:
     """Format an item's full id as 26 characters of lower-case base32."""
     if len(node) != WORKNODE_BYTES:
@@ -65,6 +71,11 @@ def id_text(node: WorknodeId) -> str:
 
 def id_bytes(text: str) -> WorknodeId | None:
     """Parse a whole id; None if *text* is not one."""
+    return _parsed_id(text) if len(text) == ID_CHARACTERS else None
+
+
+@memoized(_IDS_MAX)
+def _parsed_id(text: str) -> WorknodeId | None:
     if not _WHOLE_ID.fullmatch(text):
         return None
     # Ten times as fast as `base64.b32decode`. The last character has two bits too many.
@@ -75,6 +86,7 @@ def id_bytes(text: str) -> WorknodeId | None:
 # -- times --------------------------------------------------------------------------------------
 
 
+@memoized(_INSTANTS_MAX)
 def iso(ms: int) -> str:
     """Format a Unix time in ms as ISO-8601 in UTC; beyond the year 9999, as a count of ms."""
     try:

@@ -142,7 +142,7 @@ def _is_ours(value):
 
 def _object(name, value):
     facts = []
-    if inspect.isfunction(value):
+    if inspect.isfunction(inspect.unwrap(value)):
         facts += _parameters(value)
     elif inspect.isclass(value) and _is_ours(value):
         if _is_ours(value.__init__):

@@ -8,7 +8,7 @@ from typing import Final, Literal, TypedDict
 from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import NS_PLAIN, OP_RESULT
 from capability.values import Value
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from crdt.hlc import milliseconds
 from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.agents.registry import agent_name, agent_of, agent_record_id, session_name
@@ -106,7 +106,7 @@ class TaskRef(TypedDict):
     status: str | None
 
 
-@frozen
+@statically_frozen
 class Caller:
     """The identity of the agent calling an operation: its node's key and its session id."""
 

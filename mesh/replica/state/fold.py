@@ -36,7 +36,7 @@ from capability.permissions import APPROVE, CLAIM, COMMENT, CREATE
 from capability.verdict import Verdict
 from crdt import tree
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot, dot_entry
-from crdt.classes import define, field, frozen
+from crdt.classes import define, field, statically_frozen
 from mesh.core.bounded import drop_oldest
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.dots import Dots, is_status_echo
@@ -73,7 +73,7 @@ def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
     return () if data is None else data.nodes
 
 
-@frozen
+@statically_frozen
 class Context:
     """Working state while one entry is applied, including its tree moves and change events."""
 

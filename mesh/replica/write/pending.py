@@ -197,7 +197,7 @@ class PendingRows:
 
     def of_node(self, node: WorknodeId) -> list[Row]:
         """Return the buffered writes to an item, oldest first."""
-        return [self.rows[slot] for slot in self._by_node.get(node, ())]
+        return [self.rows[slot] for slot in self._by_node[node]] if node in self._by_node else []
 
     def nodes(self) -> Collection[WorknodeId]:
         """Return the items that have pending rows."""

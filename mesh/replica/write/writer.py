@@ -31,7 +31,7 @@ from capability.limits import PIN_ROWS_MAX
 from capability.ops import Op
 from capability.verdict import Verdict
 from crdt import tree
-from crdt.classes import define, field, frozen
+from crdt.classes import define, field, statically_frozen
 from mesh.core.effects import Effect, Log, Persist, Reply
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import LOCAL, SOFT, IssueGrant, Now, Submit
@@ -53,7 +53,7 @@ from mesh.worknode.store import PROGRESS
 SUBMIT_BYTES_MAX: Final = 128 * 1024
 
 
-@frozen
+@statically_frozen
 class Submitted:
     """
     The result of a write request, once durable: created item ids, timestamp and entry id.

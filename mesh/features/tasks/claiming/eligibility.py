@@ -17,7 +17,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
-from crdt.classes import define, field, frozen
+from crdt.classes import define, field, statically_frozen
 from mesh.core.handler_names import ONLY_DECLARED, names_in
 from mesh.core.workers import is_job_session
 from mesh.engine.absences import Absences
@@ -56,7 +56,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.task import skills_in
 
 
-@frozen(kw_only=True)
+@statically_frozen(kw_only=True)
 class TaskFilter:
     """
     A caller's criteria for the tasks that it wants to be offered.
