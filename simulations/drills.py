@@ -190,6 +190,12 @@ DRILLS: Final[dict[str, Drill]] = {
         evolve(_CALM, load=Load(eventual_per_s=1.0, eventual={"create": 1, "move": 4})),
         ("tree",),
     ),
+    "old ancestors": Drill(
+        "cached ancestors outlast a move (`mesh.worknode.inheritance`)",
+        plant("mesh.worknode.inheritance:Inheritance", "forget", always_return(None)),
+        evolve(_CALM, load=Load(eventual_per_s=1.0, eventual={"create": 1, "move": 4})),
+        ("tree",),
+    ),
     "what waited is not written": Drill(
         "entries buffered behind a gap are applied but not stored (`mesh.replica.admission`)",
         plant("mesh.replica.admission:Admission", "_admit", bugs.drops_buffered_entries),

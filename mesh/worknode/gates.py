@@ -14,6 +14,7 @@ from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAN
 from crdt.cells import REGISTER, Dot, RegisterCell
 from crdt.classes import frozen
+from mesh.worknode.inheritance import per_parent
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import Store
 from mesh.worknode.text import to_json
@@ -85,13 +86,13 @@ def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
     return sorted(gates, key=lambda gate: gate.name)
 
 
+_gates_of: Final = per_parent(gates_at)
+
+
 def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = None) -> list[Gate]:
     """Return the gates along an item's `lineage` at *at_hlc*, nearest first, ignoring `where`."""
-    return [
-        gate
-        for ancestor in lineage(store, worknode_id, at_hlc)
-        for gate in gates_at(store, ancestor)
-    ]
+    _, *above = lineage(store, worknode_id, at_hlc)
+    return gates_at(store, worknode_id) + [gate for it in above for gate in _gates_of(store, it)]
 
 
 def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) -> list[WorknodeId]:
@@ -101,6 +102,9 @@ def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) ->
     Moves to the trash are ignored, so that archiving a task cannot exempt it from its ancestors'
     gates.
     """
+    above = store.ancestors(worknode_id)
+    if at_hlc is None and above and above[-1] == store.root:
+        return [worknode_id, *above]
     path: dict[WorknodeId, None] = {}
     current: WorknodeId | None = worknode_id
     while current is not None and current not in path:

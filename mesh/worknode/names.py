@@ -10,7 +10,6 @@ from __future__ import annotations
 import base64
 import weakref
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator
 from typing import Final, TypedDict
 
 from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
@@ -143,17 +142,13 @@ def name_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = No
     return safe_name(title_of(replica, node, reader)) or short_id(replica, node)
 
 
-def ancestors_of(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
-    """Yield an item's ancestors, from its parent up to the root, the trash or an unknown item."""
-    parent = store.parent(node)
-    while parent is not None:
-        yield parent
-        parent = store.parent(parent)
+#: Returns an item's ancestors, from its parent up to the root, the trash or an unknown item.
+ancestors_of: Final = Store.ancestors
 
 
 def is_archived(store: Store, node: WorknodeId) -> bool:
     """Return whether an item is in the trash, directly or through an ancestor."""
-    return any(parent == TRASH for parent in ancestors_of(store, node))
+    return TRASH in store.ancestors(node)
 
 
 @statically_frozen

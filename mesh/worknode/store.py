@@ -39,6 +39,7 @@ from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
 from mesh.worknode.families import Families
+from mesh.worknode.inheritance import Inheritance
 from mesh.worknode.origin_index import OriginIndex
 from mesh.worknode.origins import Origin, Origins
 from mesh.worknode.page_store import PageStore
@@ -126,6 +127,7 @@ class Store:
     manifest: Manifest | None = field(default=None, repr=False, eq=False)
     pruned_keys: PrunedKeys = field(factory=PrunedKeys, repr=False, eq=False)
     finder: Finder | None = field(default=None, repr=False, eq=False)
+    inheritance: Inheritance = field(factory=Inheritance, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _rare_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
@@ -225,6 +227,8 @@ class Store:
         if record is None:
             record = self.worknodes[node] = Worknode()
         record.history = None
+        if node in self.inheritance.watched:
+            self.inheritance.forget(node)
         self.dirty.add(node)
         for changed in self._followers:
             changed.add(node)
@@ -479,6 +483,19 @@ class Store:
         """Return an item's current parent; None for the root and for an unknown item."""
         tree = self.tree if self._queued_origins or self._queued_moves else self._tree
         return tree.parent(node)
+
+    def ancestors(self, node: WorknodeId) -> tuple[WorknodeId, ...]:
+        """Return an item's ancestors, up to the root, the trash or an unknown item."""
+        tree = self.tree if self._queued_origins or self._queued_moves else self._tree
+        if (parent := tree.parent(node)) is None:
+            return ()
+        lines = self.inheritance.lines
+        return lines[parent] if parent in lines else self.inheritance.add(parent, tree)
+
+    def is_in_tree(self, node: WorknodeId) -> bool:
+        """Return whether an item is the tree's root or below it, and so is not archived."""
+        above = self.ancestors(node)
+        return (above[-1] if above else node) == self.root
 
     @property
     def may_displace(self) -> bool:

@@ -19,6 +19,7 @@ from capability.ops import NS_PLAIN, NS_PLAN
 from mesh.core.errors import UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.gates import lineage
+from mesh.worknode.inheritance import per_parent
 from mesh.worknode.names import NAME_CHARACTERS_MAX
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, from_json, to_json
@@ -49,6 +50,9 @@ def tenancy_of(store: Store, item: WorknodeId) -> Tenancy | None:
     return Tenancy(running if type(running) is int and running > 0 else None)
 
 
+_tenancy_of: Final = per_parent(tenancy_of)
+
+
 def tenancy_write(swarm: WorknodeId, tenancy: Tenancy | None) -> Write:
     return SetRegister(swarm, *TENANTS, from_json(tenancy and tenancy._asdict()))
 
@@ -64,15 +68,17 @@ def is_swarm(store: Store, item: WorknodeId) -> bool:
 
 def swarm_of(store: Store, item: WorknodeId) -> WorknodeId | None:
     """Return the swarm of which *item* is a tenant; None if it is no tenant, or is archived."""
-    parent = store.parent(item) if is_swarm(store, item) else None
-    return parent if parent is not None and tenancy_of(store, parent) else None
+    parent = store.parent(item)
+    if parent is None or _tenancy_of(store, parent) is None:
+        return None
+    return parent if is_swarm(store, item) else None
 
 
 def tenant_of(store: Store, item: WorknodeId) -> WorknodeId | None:
     """Return the tenant that is *item* or lies above it, even in the archive. Cost: O(depth)."""
     path = lineage(store, item)
     for swarm, child in zip(path[:0:-1], path[-2::-1], strict=True):
-        if is_swarm(store, child) and is_swarm(store, swarm) and tenancy_of(store, swarm):
+        if _tenancy_of(store, swarm) and is_swarm(store, child):
             return child
     return None
 

@@ -12,7 +12,7 @@ State and logs:
 
 - `agreement`: hosts with the same entries have the same state.
 - `authority`: no host applies an operation that no grant covers.
-- `tree`: there is no cycle, and each item has one position.
+- `tree`: there is no cycle, and each item has one position. `caches` has no stale ancestors.
 - `logs`: entries are stored in order, with plausible timestamps and without honest forks.
 - `heads`: an entry's causal past includes what its author had applied.
 - `pruning`: a pruned replica agrees with an unpruned one on what stays.

@@ -3,7 +3,7 @@ The tree has no cycle, and every item has exactly one position.
 
 After a step with moves, a sample of the moved items is followed up to the root or the trash. At
 rest the whole tree is checked: each parent's children are exactly the items that name it, in the
-right order.
+right order. Both times, the cached ancestors and inherited rules are compared with fresh ones.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from attrs import define
 from capability.ids import TRASH, WorknodeId
 from capability.ops import OP_MOVE
 from mesh.core.records import PutEntry, Record
+from mesh.worknode.gates import gates_over
+from simulations.checkers.caches import stale_inheritance
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
@@ -45,6 +47,7 @@ class Tree(Checker):
                         self._moves += 1
                         if self._moves % SAMPLE_ONE_IN == 0:
                             self._follow(host, op.node, {})
+                            self._check_cache(host, op.node)
 
     def quiesced(self) -> None:
         for host in self.world.honest:
@@ -66,6 +69,7 @@ class Tree(Checker):
                 self.fail(
                     host, f"the tree has {len(store.origins)} items, but lists {children} children"
                 )
+            self._check_cache(host, store.root)
             for parent_id in parents:
                 # The store caches the order from the last read, such as by `ReadYourWrites`.
                 sort_keys = (
@@ -76,6 +80,13 @@ class Tree(Checker):
                 self.checks += 1
                 if sort_keys != sorted(sort_keys):
                     self.fail(host, "the children of an item are not sorted by position")
+
+    def _check_cache(self, host: Host, node: WorknodeId) -> None:
+        """Check what the store has cached. Then let it cache what *node* inherits."""
+        store = host.running.replica.store
+        stale = next(stale_inheritance(store), "")
+        self.require(host, stale, that=not stale)
+        gates_over(store, node)
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
         """

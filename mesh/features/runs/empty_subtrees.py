@@ -13,7 +13,6 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 
 
@@ -45,7 +44,7 @@ class EmptySubtrees:
         # Reading the tree applies its queued moves, which adds further items to the feed.
         while self._sleeps and self._feed.changed:
             item = self._feed.changed.pop()
-            touched.update((item, *ancestors_of(store, item)))
+            touched.update((item, *store.ancestors(item)))
         self._feed.changed.clear()
         for subtree in touched:
             for sleep in self._sleeps.get(subtree, ()):

@@ -15,20 +15,17 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from itertools import chain
 
 import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.policy.rates import rate_text
-from mesh.features.policy.starts import Rate, Starts, rate_of, rates_on
+from mesh.features.policy.starts import Rate, Starts, rates_on
 from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
-from mesh.worknode.declared import is_exempt, limiting_items
-from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
 
 
@@ -79,26 +76,11 @@ class ReachedRates:
     #: Whether a rate also counts as reached while its arbiter has told this node to wait.
     heeds_turns: bool = True
     _rooms: dict[Rate, int] = field(factory=dict)
-    _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)
     _covered: set[int] = field(factory=set)
 
     def on(self, item: WorknodeId) -> Rate | None:
         """Return the nearest rate without room, on *item* or an ancestor."""
-        store = self.context.node.replica.store
-        if is_exempt(store, item):
-            item = limiting_items(store, item)[0]
-        unknown = []
-        found = None
-        for subtree in chain((item,), ancestors_of(store, item)):
-            if subtree in self._by_item:
-                found = self._by_item[subtree]
-                break
-            unknown.append(subtree)
-            if (rate := rate_of(store, subtree)) is not None and self._is_reached(rate):
-                found = rate
-                break
-        self._by_item.update(dict.fromkeys(unknown, found))
-        return found
+        return next(filter(self._is_reached, rates_on(self.context.node.replica.store, item)), None)
 
     def _is_reached(self, rate: Rate) -> bool:
         if self.heeds_turns and self.context.node.services.get(Turns).awaits(rate):

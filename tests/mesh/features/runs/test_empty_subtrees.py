@@ -30,6 +30,10 @@ class StoreWithQueuedMove:
             self.changed.add(MOVED)
         return SWARM if item == MOVED else None
 
+    def ancestors(self, item):
+        parent = self.parent(item)
+        return () if parent is None else (parent,)
+
 
 async def test_a_move_that_is_applied_during_the_look_wakes_its_subtree():
     store = StoreWithQueuedMove()
