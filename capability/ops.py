@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from capability.form import Value
 from capability.ids import WorknodeId
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 
 __all__ = [
     "LOOSE",
@@ -103,7 +103,7 @@ MODE_CONSENSUS: Final = 1
 WireDot: TypeAlias = tuple[int, int]
 
 
-@frozen
+@statically_frozen
 class Create:
     """Creates the op's item, whose id is the hash of *parent*, *key_class* and *key*."""
 
@@ -116,7 +116,7 @@ class Create:
     pos: bytes
 
 
-@frozen
+@statically_frozen
 class Move:
     """Moves the op's item to position *pos* under *parent*. Moving to the trash archives it."""
 
@@ -124,7 +124,7 @@ class Move:
     pos: bytes
 
 
-@frozen
+@statically_frozen
 class Register:
     """Sets a last-writer-wins field."""
 
@@ -133,7 +133,7 @@ class Register:
     value: Value
 
 
-@frozen
+@statically_frozen
 class MultiValue:
     """Sets a field that keeps all concurrent values, replacing the values *kills*."""
 
@@ -143,7 +143,7 @@ class MultiValue:
     kills: tuple[WireDot, ...]
 
 
-@frozen
+@statically_frozen
 class SetAdd:
     """Adds *value* to a set, replacing *kills*, the earlier adds that the author saw."""
 
@@ -153,7 +153,7 @@ class SetAdd:
     kills: tuple[WireDot, ...]
 
 
-@frozen
+@statically_frozen
 class SetRemove:
     """Removes the adds *kills* from a set. Adds that the author has not seen survive."""
 
@@ -162,7 +162,7 @@ class SetRemove:
     kills: tuple[WireDot, ...]
 
 
-@frozen
+@statically_frozen
 class Increment:
     """An operation that adds *amount*, positive or negative, to a counter field."""
 
@@ -171,7 +171,7 @@ class Increment:
     amount: int
 
 
-@frozen
+@statically_frozen
 class Append:
     """Appends *value* to an append-only list, such as comments."""
 
@@ -180,7 +180,7 @@ class Append:
     value: Value
 
 
-@frozen
+@statically_frozen
 class EmitEvent:
     """An operation that publishes an application event without changing any field."""
 
@@ -188,7 +188,7 @@ class EmitEvent:
     value: Value
 
 
-@frozen
+@statically_frozen
 class Claim:
     """
     An operation that claims a task for the writing agent, as attempt number *attempt*.
@@ -200,14 +200,14 @@ class Claim:
     lease_ms: int
 
 
-@frozen
+@statically_frozen
 class Release:
     """Releases the claims *kills*."""
 
     kills: tuple[WireDot, ...]
 
 
-@frozen
+@statically_frozen
 class Result:
     """An operation that records whether an attempt at a task succeeded, with an optional result."""
 
@@ -216,7 +216,7 @@ class Result:
     value: Value
 
 
-@frozen
+@statically_frozen
 class Reserved:
     """The op `attest`, whose *fields* are an integer verdict and a value. Reserved; no effect."""
 
@@ -243,7 +243,7 @@ Payload: TypeAlias = (
 Removal: TypeAlias = MultiValue | SetAdd | SetRemove | Release
 
 
-@frozen
+@statically_frozen
 class Op:
     """
     A well-formed operation on the item *node*. Its dots are still relative to the entry.

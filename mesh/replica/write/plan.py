@@ -7,8 +7,9 @@ to the caller instead of being rejected later by peers.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter
+from typing import Final, get_args
 
 from capability import ops
 from capability.errors import FormError
@@ -22,6 +23,7 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
 from crdt.errors import CodecError
 from crdt.hlc import COUNTER_BITS
+from crdt.memo import memoized
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.limits import TEXT_BYTES_MAX, TREE_DEPTH_MAX
 from mesh.core.writes import (
@@ -47,8 +49,11 @@ from mesh.worknode.store import STATUS, Origin, Store
 #: Encoded size of a dot, [r, index], and of an id among the references.
 _DOT_BYTES: Final = 7
 _REFERENCE_BYTES: Final = 34
+#: The names of fields and sessions that are known to be valid. A guess.
+_TEXTS_MAX: Final = 1_024
 
 
+@memoized(_TEXTS_MAX)
 def check_text(label: str, text: str, *, bytes_min: int = 1) -> None:
     """Raise UsageError unless *text* is valid and *bytes_min* to `NAME_BYTES_MAX` bytes long."""
     try:
@@ -77,9 +82,14 @@ def _checked_value(name: str, value: Value) -> None:
         )
 
 
+_FIELDS_OF: Final[dict[type, Callable[[Write], tuple[object, ...]]]] = {
+    kind: attrgetter(*kind.__match_args__) for kind in get_args(Write)
+}
+
+
 def size_of(write: Write) -> int:
     """Return how many bytes a write contributes to the size of an entry."""
-    return len(encode(tuple(getattr(write, name) for name in type(write).__match_args__)))
+    return len(encode(_FIELDS_OF[type(write)](write)))
 
 
 @define
@@ -122,6 +132,9 @@ class Planner:
         """
         for write in writes:
             match write:
+                case SetRegister() | SetMulti() | AddToSet() | RemoveFromSet() | Append():
+                    self._check_field(write.node, write.ns, write.name)
+                    _checked_value(write.name, write.value)
                 case Create():
                     self._check_create(write)
                 case Move():
@@ -135,16 +148,13 @@ class Planner:
                     if isinstance(write, FinishTask):
                         _checked_value("result", write.account)
                     self.task_ops.check(write)
-                case _:
-                    self._check_field(write.node, write.ns, write.name)
-                    _checked_value(write.name, write.value)
 
-    def draft(self, writes: Sequence[Write]) -> tuple[list[Op], int]:
+    def draft(self, writes: Sequence[Write]) -> tuple[list[Op | None], int]:
         """
         Convert validated writes to provisional operations, for checking permissions and size.
 
-        They omit references to the earlier operations that they supersede. An upper limit on the
-        encoded size of those references is returned with them.
+        A write that changes nothing gets None. The operations omit references to the earlier ones
+        that they supersede. An upper limit on the size of those references is returned with them.
         """
         cited: set[Dot] = set()
 
@@ -152,7 +162,7 @@ class Planner:
             cited.update(dots)
             return ()
 
-        operations = [op for op in (self.operation(write, collect) for write in writes) if op]
+        operations = [self.operation(write, collect) for write in writes]
         entries = {dot_entry(at) for at in cited}
         return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
@@ -206,7 +216,7 @@ class Planner:
             raise UsageError(f"field {name!r} is in the unknown field namespace {ns}")
 
     def _exists(self, node: WorknodeId) -> None:
-        if not (self.store.exists(node) or node in self.fresh):
+        if not (node in self.fresh or self.store.exists(node)):
             message = f"no item has the id {node.hex()[:8]}…"
             raise not_found(self.store, message, "run `mesh list` to see the items")
 
@@ -221,28 +231,29 @@ class Planner:
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
         """Convert a validated write to an operation of an entry dated *hlc*; None if no-op."""
+        if isinstance(write, SetRegister):
+            at_ms = write.at_ms
+            age = 0 if at_ms is None else max(0, hlc - (max(0, at_ms) << COUNTER_BITS))
+            if (write.ns, write.name) == STATUS:
+                return self.task_ops.status_write(write, cite, age)
+            payload = ops.Register(write.ns, write.name, write.value)
+            return Op(ops.OP_REGISTER, age, write.node, (), payload)
         match write:
             case Create():
                 return self._create(write)
-            case Move(node=node, parent=parent, position=position):
-                return Op(ops.OP_MOVE, 0, node, (), ops.Move(parent, position))
             case ClaimTask() | ReleaseTask() | FinishTask():
                 return self.task_ops.operation(write, cite)
+            case Move(node=node, parent=parent, position=position):
+                return Op(ops.OP_MOVE, 0, node, (), ops.Move(parent, position))
             case _:
-                return self._of_field(write, cite, hlc)
+                return self._of_field(write, cite)
 
     def _of_field(
         self,
-        write: SetRegister | SetMulti | AddToSet | RemoveFromSet | Increment | Append,
+        write: SetMulti | AddToSet | RemoveFromSet | Increment | Append,
         cite: Citer,
-        hlc: int,
     ) -> Op | None:
         match write:
-            case SetRegister(node=node, ns=ns, name=name, value=value, at_ms=at_ms):
-                age = 0 if at_ms is None else max(0, hlc - (max(0, at_ms) << COUNTER_BITS))
-                if (ns, name) == STATUS:
-                    return self.task_ops.status_write(write, cite, age)
-                return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
             case SetMulti(node=node, ns=ns, name=name, value=value):
                 kills = cite([at for at, _ in self._live(node, (ns, name, MULTI))])
                 return Op(ops.OP_MULTI_VALUE, 0, node, (), ops.MultiValue(ns, name, value, kills))
@@ -259,17 +270,26 @@ class Planner:
             case Append(node=node, ns=ns, name=name, value=value):
                 return Op(ops.OP_APPEND, 0, node, (), ops.Append(ns, name, value))
 
-    def operations(self, write: Write, group: Group) -> Iterator[Op]:
+    def operations(self, write: Write, drafted: Op | None, group: Group) -> Iterator[Op]:
         """
-        Yield the log operations for a validated write.
+        Yield the log operations for a validated write, and its result of `draft`.
 
         The caller must add each to the open batch *group* before taking the next.
         """
-        op = self.operation(write, group.cite, group.facts.hlc)
-        if op is not None:
+        if drafted is not None and self._is_final(write, drafted):
+            yield drafted
+        elif (op := self.operation(write, group.cite, group.facts.hlc)) is not None:
             yield op
             if self.echoes and op.code in ops.TASK_OPS:
                 yield self.task_ops.echo(op.node, len(group.ops) - 1)
+
+    def _is_final(self, write: Write, drafted: Op) -> bool:
+        """Whether neither the entry's timestamp nor an earlier operation can change a draft."""
+        if isinstance(write, SetRegister):
+            return write.at_ms is None and (write.ns, write.name) != STATUS
+        if isinstance(write, Create):
+            return not self.store.exists(drafted.node)
+        return isinstance(write, Append | Increment)
 
     def _create(self, write: Create) -> Op | None:
         node, origin = self.identify(write)

@@ -105,7 +105,8 @@ class Writer:
         session = session_id(request.session)
         planner = Planner(self.entry_store.store, self.author, session)
         planner.check(request.writes)
-        draft, cited = planner.draft(request.writes)
+        drafted, cited = planner.draft(request.writes)
+        draft = [op for op in drafted if op is not None]
         created = tuple(planner.created)
         planner.created = []
         size = cited + sum(map(size_of, request.writes))
@@ -139,8 +140,8 @@ class Writer:
         effects += self.open(authority, session, len(draft), size, now)
         group = self.group
         assert group is not None
-        for write in request.writes:
-            for op in planner.operations(write, group):
+        for write, provisional in zip(request.writes, drafted, strict=True):
+            for op in planner.operations(write, provisional, group):
                 self.put(group, op)
         group.size += size
         group.replies.append((request.request, created))
@@ -296,6 +297,8 @@ class Writer:
 
     def _overlays(self, request: Submit) -> set[WorknodeId]:
         """Return the items in the request that have pending rows."""
+        if not self.pending:
+            return set()
         nodes = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
         return set(filter(self.pending.touches, nodes))
 

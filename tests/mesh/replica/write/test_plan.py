@@ -242,6 +242,6 @@ def test_draft_reports_the_size_of_its_citations(harness: MemberHarness) -> None
     harness.node.write(AddToSet(task, 0, "s", 2))
     writes = [RemoveFromSet(task, 0, "s", at) for at in (1, 2, 3)]
     operations, size = planner(harness).draft(writes)
-    assert [type(op.payload) for op in operations] == [ops.SetRemove] * 2
+    assert [type(op.payload) for op in operations if op] == [ops.SetRemove] * 2
     assert size == 7 * (2 + 3) + 34 * 2
     assert planner(harness).draft([SetRegister(task, 0, "f", 1)])[1] == 7
