@@ -34,22 +34,22 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
             "the arguments are not a JSON object", hint='send an object, such as {"node": "/"}'
         )
     accepted = (*arguments, *COMMON)
-    names = {argument.name for argument in accepted}
+    checked: dict[str, Any] = defaults(accepted)
     for name in args:
-        if name not in names:
-            accepted_names = ", ".join(sorted(names))
+        if name not in checked:
+            accepted_names = ", ".join(sorted(checked))
             raise UsageError(
                 f"unknown argument {name!r:.60}", hint=f"the arguments are: {accepted_names}"
             )
-    checked = {}
     for argument in accepted:
+        if argument.name not in args and not argument.required:
+            continue
         value = args.get(argument.name)
         if value is None:
             if argument.required:
                 raise UsageError(
                     f"the argument {argument.name} is missing", hint="add it and try again"
                 )
-            checked[argument.name] = argument.default
         elif (argument.is_multiple or argument.is_any_of) and isinstance(value, list):
             checked[argument.name] = _texts(argument, value)
         else:
@@ -80,7 +80,7 @@ def _too_many(argument: Argument, count: str, limit: int) -> UsageError:
 def _text(argument: Argument, value: object) -> str:
     if not isinstance(value, str):
         raise _invalid(argument, value, "a string")
-    size = len(_encoded(argument, value))
+    size = len(value if value.isascii() else _encoded(argument, value))
     if size > argument.bytes_max:
         raise _too_many(argument, f"{size} bytes", argument.bytes_max)
     if "\0" in value and argument.is_path:
@@ -153,7 +153,8 @@ def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
 def _check_value(argument: Argument, value: object, levels: int) -> None:
     """Refuse a field value that nests deeper than *levels*, or has text that is not Unicode."""
     if isinstance(value, str):
-        _encoded(argument, value)
+        if not value.isascii():
+            _encoded(argument, value)
     elif isinstance(value, list | dict):
         if levels == 0:
             raise _too_many(argument, "a value that nests deeper", VALUE_DEPTH_MAX)

@@ -77,6 +77,7 @@ class Context:
         outer_operation: The operation that called this one, such as `mcp`; usually empty.
         token: The caller's HTTP token; None for the machine's owner, who uses the socket.
         warnings: What `warn` has collected. Contexts derived with `evolve` share the list.
+        is_unread: Whether the caller ignores the result, so that the handler need not build it.
     """
 
     node: Node
@@ -94,6 +95,7 @@ class Context:
     outer_operation: str = ""
     token: Token | None = None
     warnings: list[str] = field(factory=list)
+    is_unread: bool = False
 
     @property
     def services(self) -> Services:
@@ -119,7 +121,9 @@ class Context:
 
     async def submit(self, writes: Sequence[Write], *, level: str = EVENTUAL) -> None:
         """Commit *writes* as the caller, atomically and durably, unless a policy check refuses."""
-        extra = [write for guard in _guards() for write in await guard(self, writes)]
+        extra: list[Write] = []
+        for guard in _guards():
+            extra += await guard(self, writes)
         await self.node.submit([*writes, *extra], session=self.session, level=level)
 
     def views(self) -> Views:

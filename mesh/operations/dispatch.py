@@ -44,9 +44,11 @@ def _import_handler(handler: str) -> Handler:
     return function
 
 
-async def perform(context: Context, operation: Operation, args: object) -> Any:
+async def perform(
+    context: Context, operation: Operation, args: object, *, is_unread: bool = False
+) -> Any:
     """
-    Validate *args* and run the operation.
+    Validate *args* and run the operation. With *is_unread*, the caller ignores the result.
 
     Returns:
         A JSON value. If an `is_multiple` argument has a list of values, a list with one result
@@ -64,6 +66,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         emit=lambda item: emit(redacted(node.replica, item)),
         operation=operation.name,
         outer_operation=context.operation,
+        is_unread=is_unread,
         is_short=arguments.pop("answer") == "short",
         session=arguments.pop("session") or "",
         process=arguments.pop("process", None) or "",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -62,6 +63,8 @@ from mesh.worknode.voters import void_holder
 
 #: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"
+#: The writes that can take a task out of a budget, a gate or a plan.
+_EDITS: Final = frozenset({Move, SetRegister, AddToSet, RemoveFromSet})
 #: A namespace and a field name.
 _Register = tuple[int, str]
 
@@ -89,6 +92,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             facts += _facts(context, target, batch)
         elif len(writes) + len(records) < GROUP_OPS_MAX // 2:
             records += _stops(context, target, batch)
+        if _EDITS.isdisjoint(map(type, batch)):
+            continue
         _check_budgets(context, target, batch)
         if lifted := _lifted_rules(context, target, batch):
             records.append(_exemption(context, target, lifted))
@@ -147,8 +152,10 @@ def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Wri
     """Refuse a batch that both completes a task and makes a new gate apply to it."""
     replica = context.node.replica
     edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
+    if not edits:
+        return
     gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
-    if not gates or not edits or not _is_open(context, task_id):
+    if not gates or not _is_open(context, task_id):
         return
     before = gates_of(context, task_id)
     for gate in matching(context, gates, _edited(context, task_id, edits)):
@@ -178,7 +185,7 @@ def _check_completion(
     """
     replica = context.node.replica
     store = replica.store
-    short = short_id(replica, task_id)
+    short = partial(short_id, replica, task_id)
     state = store.task_state(task_id)
     # A late result is kept as an alternate, and changes nothing.
     if state.status == COMPLETED:
@@ -186,8 +193,8 @@ def _check_completion(
     if (checked := checked_task(store, task_id)) is not None:
         if is_check_due(replica, task_id, checked) and checked not in ended:
             raise Precondition(
-                f"task {short} has not passed its gates",
-                hint=f"run them: mesh gate check {short}",
+                f"task {short()} has not passed its gates",
+                hint=f"run them: mesh gate check {short()}",
             )
         return
     if (NS_APPROVAL, OVERRIDE) not in written:
@@ -196,22 +203,24 @@ def _check_completion(
         return
     if next(plans_over(replica, task_id), None) is not None:
         raise Precondition(
-            f"a plan restricts the files that task {short} may change, so its commits must be "
-            "checked",
-            hint=f"run `mesh done {short}` in the repository",
+            f"a plan restricts the files that task {short()} may change, so its commits must "
+            "be checked",
+            hint=f"run `mesh done {short()}` in the repository",
         )
     is_holder = state.holder is not None and Caller.of(context).has_made(replica, state.holder)
     if store.worknodes[task_id].is_exclusive and not is_holder:
         raise Precondition(
-            f"task {short} is exclusive, so only the agent that claimed it can complete it",
-            hint=f"claim and finish it: mesh done {short}",
+            f"task {short()} is exclusive, so only the agent that claimed it can complete it",
+            hint=f"claim and finish it: mesh done {short()}",
         )
 
 
 def _check_approved(context: Context, task_id: WorknodeId, written: set[_Register]) -> None:
     replica = context.node.replica
-    short = short_id(replica, task_id)
     delivery = current_delivery(replica, task_id)
+    if delivery is None and not _is_reviewed(context, task_id):
+        return
+    short = short_id(replica, task_id)
     # An agent that is told about overrides would use them.
     override = f", or skip it: mesh done {short} --override REASON"
     override = override if is_person(context) else ""
@@ -221,12 +230,10 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
         if any("needs" in it.document and not it.missing_as_delivered for it in deliveries):
             return
     if delivery is None:
-        if _is_reviewed(context, task_id):
-            raise Precondition(
-                f"task {short} can be completed only after its work is reviewed or merged",
-                hint=f"claim it and submit the work with `mesh done {short}`{override}",
-            )
-        return
+        raise Precondition(
+            f"task {short} can be completed only after its work is reviewed or merged",
+            hint=f"claim it and submit the work with `mesh done {short}`{override}",
+        )
     missing = missing_verdicts(context, task_id, delivery)
     if {(NS_APPROVAL, verdict) for verdict in missing} - written:
         raise Precondition(
@@ -270,9 +277,11 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
     """Require a person or APPROVE to free an exclusive task that may already have had effects."""
     replica = context.node.replica
     record = replica.store.worknodes[task_id]
+    if not record.is_exclusive:
+        return
     state = replica.store.task_state(task_id)
     has_run = state.claims or void_holder(replica.store, task_id) is not None
-    if not record.is_exclusive or not has_run or is_person(context, surely=True):
+    if not has_run or is_person(context, surely=True):
         return
     is_freed = any(
         isinstance(write, SetRegister)

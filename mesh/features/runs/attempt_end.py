@@ -144,7 +144,7 @@ async def perform_all(context: Context, calls: Sequence[tuple[str, Any]]) -> Non
     for name, arguments in calls:
         await context.node.settled()
         own = {"session": context.session or None, "answer": "short"}
-        await perform(context, OPERATIONS[name], {**arguments, **own})
+        await perform(context, OPERATIONS[name], {**arguments, **own}, is_unread=True)
 
 
 def _claim_arguments(context: Context, pairs: Sequence[tuple[str, Any]]) -> Any:

@@ -27,7 +27,7 @@ from mesh.api.sdk.app.options import Declared, Options, check_title, fields_of_t
 from mesh.api.sdk.app.shapes import decoded, hint_of
 from mesh.api.sdk.app.submissions import Submission, in_session
 from mesh.api.sdk.blocking import Blocking
-from mesh.api.sdk.documents import Named
+from mesh.api.sdk.documents import Named, Worknode, name_of
 from mesh.api.sdk.errors import TaskFailed
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.work import BlockingTask, Task
@@ -288,8 +288,8 @@ class Handler(Generic[_I, _R]):
         """Wait for the result of one of this handler's tasks, as `m.result` does."""
 
         async def result(session: Session) -> Any:
-            view = await session.show(task)
-            if view.kind in {"task", "subtask"} and not self._has(view):
+            view = Worknode(await session.ask("values_summary", node=name_of(task)))
+            if view.kind in {"task", "subtask"} and skill_of(self.name) not in view["skills"]:
                 raise UsageError(
                     f"task {view.short} is no task of handler {self.name}",
                     hint="use its own handler's result(), or m.result()",
@@ -298,9 +298,6 @@ class Handler(Generic[_I, _R]):
             return decoded(value, self.types.result, f"the result of {self.name}")
 
         return in_session(m, result)
-
-    def _has(self, view: dict[str, Any]) -> bool:
-        return skill_of(self.name) in view["fields"].get("skills", ())
 
     @overload
     def cancel(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final, TypedDict, cast
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -48,7 +48,12 @@ from mesh.features.tasks.finishing.review import (
 from mesh.features.tasks.goals import breakdown, judgement
 from mesh.features.tasks.outcomes import early_result, reruns
 from mesh.features.tasks.outcomes.change import Submitted, submitted
-from mesh.features.tasks.outcomes.results import mark_result, store_result
+from mesh.features.tasks.outcomes.results import (
+    mark_writes,
+    may_mark_with_result,
+    store_result,
+    submit_marks,
+)
 from mesh.features.tasks.steering import steering
 from mesh.node.first_sync import CatchingUp
 from mesh.operations.args import (
@@ -182,17 +187,32 @@ async def _done(context: Context, task_id: WorknodeId, args: DoneArgs) -> DoneRe
             return {**work_view(context, task_id), **follow_up}
         _reject_unseen_change(context, task_id)
         steering.require_up_to_date(context, task_id)
-        await mark_result(context, task_id, args["result"], args["result_type"])
-        if waiting := await _waiting_writes(context, task_id, args["result"]):
-            await context.submit(waiting)
-        elif not needs_delivery(context, task_id):
-            await _complete(context, task_id, args["result"], args["offline"])
-        elif (check := await _deliver(context, task_id, args["result"], change)) is not None:
+        if (check := await _report(context, task_id, args, change)) is not None:
             follow_up["checked_by"] = reference(context.node.replica, check)
-    task = work_view(context, task_id)
+    task = cast("WorkView", {}) if context.is_unread else work_view(context, task_id)
     if args["claim_next"]:
         follow_up |= await _claim_next(context, args)
     return {**task, **follow_up}
+
+
+async def _report(
+    context: Context, task_id: WorknodeId, args: DoneArgs, change: Submitted
+) -> WorknodeId | None:
+    """Complete or deliver a task, or let it wait for its subtasks. Return a delivery's check."""
+    text = args["result"]
+    marks = mark_writes(context, task_id, text, args["result_type"])
+    is_final = not (_open_subtasks(context, task_id) or needs_delivery(context, task_id))
+    if is_final and (not marks or may_mark_with_result(context, task_id)):
+        await _complete(context, task_id, text, args["offline"], *marks)
+        return None
+    await submit_marks(context, marks)
+    if waiting := await _waiting_writes(context, task_id, text):
+        await context.submit(waiting)
+    elif needs_delivery(context, task_id):
+        return await _deliver(context, task_id, text, change)
+    else:
+        await _complete(context, task_id, text, args["offline"])
+    return None
 
 
 async def _claim_next(context: Context, args: DoneArgs) -> _FollowUp:
@@ -239,6 +259,9 @@ def _reject_unseen_change(context: Context, task_id: WorknodeId) -> None:
 def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     """Return the subtasks that an agent's task has gained since it was claimed, if still open."""
     store = context.node.replica.store
+    parents = {task_id, address_of(store, task_id)}
+    if not any(map(store.tree.family, parents)):
+        return []
     if context.is_person or not _may_deliver(context, task_id):
         return []
     if store.task_state(task_id).is_ended or current_delivery(context.node.replica, task_id):
@@ -246,7 +269,6 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     if restarted_era(store, task_id) is not None:
         # The address's last part has already waited for the subtasks.
         return []
-    parents = {task_id, address_of(store, task_id)}
     awaited = context.node.tasks.prerequisites(task_id)
     # If the task is stacked on a delivered subtask, that subtask lands first in any case, so the
     # task need not wait for it here.

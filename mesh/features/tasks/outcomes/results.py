@@ -8,10 +8,12 @@ from typing import Final
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
+from capability.permissions import CLAIM, WRITE
 from capability.values import Value
 from mesh.core.errors import Denied, UsageError
 from mesh.core.json_values import RESULT_MARK, VALUE_BYTES_MAX, restored_result, result_mark
 from mesh.core.writes import Append, Create, SetRegister, Write
+from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
     claim_for_result,
@@ -70,17 +72,28 @@ def _is_inline(text: str) -> bool:
     return len(text.encode()) <= LINE_BYTES_MAX and "\n" not in text.strip()
 
 
-async def mark_result(
+def mark_writes(
     context: Context, task_id: WorknodeId, text: str | None, result_type: str | None
-) -> None:
-    """Record the type of the result that the caller is about to report."""
+) -> list[Write]:
+    """Return the write that records the type of the result that the caller is about to report."""
     replica = context.node.replica
     mark = result_mark(text, result_type, is_stripped=_is_inline(text or ""))
     claim = mark and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
-    if not claim:
-        return
+    return [Append(task_id, NS_WORK, _MARKS, f"{claim.attempt} {mark}")] if claim else []
+
+
+def may_mark_with_result(context: Context, task_id: WorknodeId) -> bool:
+    """Whether one grant surely covers both a result and its `mark_writes`."""
+    if context.token is not None or is_restricted_to_fields(context):
+        return False
+    return permission_filter(context, CLAIM | WRITE)(task_id)
+
+
+async def submit_marks(context: Context, marks: list[Write]) -> None:
+    """Submit `mark_writes` by themselves, so that their refusal does not cost the result."""
     try:
-        await context.submit([Append(task_id, NS_WORK, _MARKS, f"{claim.attempt} {mark}")])
+        if marks:
+            await context.submit(marks)
     except Denied:
         context.warn("the result will be read back as text, since recording its type needs WRITE")
 
