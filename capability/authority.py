@@ -83,7 +83,7 @@ class Authority:
             session: The id of the agent that writes; empty for the node itself.
             seq: The entry's position in its data lane.
         """
-        if self.denied is not None:
+        if self.denied is not None or not self.caveats:
             return self.denied
         actual: dict[int, Value] = {
             CAVEAT_OPS: op_code,

@@ -9,10 +9,8 @@ Source: docs/development/formats/log.md §Data body, §Operations.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, TypeVar, cast
-
-from attrs import evolve
 
 from capability import ops
 from capability.columns import Registers, registers
@@ -59,17 +57,20 @@ from capability.ops import (
     WireDot,
 )
 from capability.values import check_value
-from crdt.classes import field, frozen
+from crdt.classes import field, statically_frozen
 from crdt.codec import check, unpack
 from crdt.errors import CodecError
 
 _HEAD: Final = 4
 _OPS_AT: Final = 6
+#: A body with fewer operations gains nothing from `columns`, and is parsed as it is decoded.
+COLUMN_OPS_MIN = 8
 
 _Id = TypeVar("_Id", bound=bytes)
+_Rest = tuple[Value, ...]
 
 
-@frozen
+@statically_frozen
 class Data:
     """
     The body of a data entry: its tables and unparsed *ops*.
@@ -115,14 +116,17 @@ def decode_data(body: bytes) -> Data:
         check(rest, body, depth_max=DEPTH_MAX)
     except CodecError as error:
         raise FormError(f"cannot decode the log entry's data: {error}") from error
-    return _data(record(value, 7, "data"), columns)
+    data = _data(record(value, 7, "data"), columns)
+    return parsed(data) if len(data.ops) < COLUMN_OPS_MIN else data
 
 
 def _columns(value: Value) -> Registers | None:
     if not isinstance(value, tuple) or len(value) != 7:
         return None
-    *_, nodes, names, listed = value
-    if not (isinstance(nodes, tuple) and isinstance(names, tuple) and isinstance(listed, tuple)):
+    nodes, names, listed = value[4:]
+    if type(listed) is not tuple or len(listed) < COLUMN_OPS_MIN:
+        return None
+    if not (isinstance(nodes, tuple) and isinstance(names, tuple)):
         return None
     return registers(listed, nodes=len(nodes), names=len(names))
 
@@ -175,7 +179,7 @@ def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
 
 def _names(value: Value) -> tuple[str, ...]:
     table = array(value, "data names", most=NAMES_MAX)
-    names = tuple(text(name, "data name", most=NAME_BYTES_MAX) for name in table)
+    names = tuple([text(name, "data name", most=NAME_BYTES_MAX) for name in table])
     if len(set(names)) != len(names):
         raise FormError("malformed log entry: duplicate item in its table of names")
     return names
@@ -192,22 +196,18 @@ def parse_op(data: Data, index: int) -> Op | None:
     if data.parsed is not None:
         return data.parsed[index]
     fields = data.ops[index]
-    if not isinstance(fields, tuple) or len(fields) < _HEAD:
+    if type(fields) is not tuple or len(fields) < _HEAD:
         return None
-    code = fields[0]
-    if type(code) is not int:
+    code, age, at, cites = fields[:_HEAD]
+    if type(code) is not int or type(age) is not int or type(at) is not int:
         return None
-    if len(fields) - _HEAD != _FIELDS.get(code):
+    parse = _PARSERS.get((code, len(fields) - _HEAD))
+    if parse is None or not (0 <= age <= INT_MAX and 0 <= at < len(data.nodes)):
         return None
+    node = data.nodes[at]
     try:
-        node = data.nodes[unsigned(fields[2], "op node", most=len(data.nodes) - 1)]
-        return Op(
-            code=code,
-            age=unsigned(fields[1], "op age"),
-            node=node,
-            cites=_dots(fields[3], data, index, CITES_MAX),
-            payload=_payload(code, fields[_HEAD:], data, index=index, node=node),
-        )
+        dots = () if cites == () else _dots(cites, data, index, CITES_MAX)
+        return Op(code, age, node, dots, parse(fields[_HEAD:], data, index, node))
     except FormError:
         return None
 
@@ -230,7 +230,9 @@ def is_padding(fields: Value) -> bool:
 
 def parsed(data: Data) -> Data:
     """Return *data* with its operations parsed: faster to reread, 3× the memory."""
-    return evolve(data, parsed=tuple(parse_op(data, index) for index in range(len(data.ops))))
+    listed = tuple([parse_op(data, index) for index in range(len(data.ops))])
+    tables = data.session, data.refs, data.nheads, data.frontier, data.nodes, data.names
+    return Data(*tables, data.ops, data.registers, listed)
 
 
 def _dots(value: Value, data: Data, index: int, most: int) -> tuple[WireDot, ...]:
@@ -253,15 +255,29 @@ def _dots(value: Value, data: Data, index: int, most: int) -> tuple[WireDot, ...
 
 
 def _name(value: Value, data: Data) -> str:
-    return data.names[unsigned(value, "op name", most=len(data.names) - 1)]
+    if type(value) is not int or not 0 <= value < len(data.names):
+        raise FormError(f"malformed op name: {value!r:.80} is not in the table")
+    return data.names[value]
+
+
+def _field(rest: _Rest, data: Data) -> tuple[int, str]:
+    ns = rest[0]
+    if type(ns) is not int or not 0 <= ns <= NS_CONFIG:
+        raise FormError(f"malformed op ns: {ns!r:.80} is no namespace")
+    return ns, _name(rest[1], data)
+
+
+def _kills(value: Value, data: Data, index: int) -> tuple[WireDot, ...]:
+    return () if value == () else _dots(value, data, index, KILLS_MAX)
 
 
 def _value(value: Value) -> Value:
-    check_value(value)
+    if type(value) is not str:
+        check_value(value)
     return value
 
 
-def _create(rest: tuple[Value, ...], data: Data, node: WorknodeId) -> Create:
+def _create(rest: _Rest, data: Data, _index: int, node: WorknodeId) -> Create:
     create = Create(
         parent=WorknodeId(fixed(rest[0], WORKNODE_BYTES, "create parent")),
         key_class=unsigned(rest[1], "create class", most=CLASS_SHARED),
@@ -282,7 +298,7 @@ def _create(rest: tuple[Value, ...], data: Data, node: WorknodeId) -> Create:
     return create
 
 
-def _move(rest: tuple[Value, ...]) -> Move:
+def _move(rest: _Rest, *_: object) -> Move:
     return Move(
         WorknodeId(fixed(rest[0], WORKNODE_BYTES, "move parent")),
         binary(rest[1], "move pos", most=POSITION_BYTES_MAX),
@@ -295,73 +311,44 @@ def _integer(value: Value) -> int:
     return value
 
 
-def _cell_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
-    ns = unsigned(rest[0], "op ns", most=NS_CONFIG)
-    name = _name(rest[1], data)
-    match code:
-        case ops.OP_REGISTER:
-            return Register(ns, name, _value(rest[2]))
-        case ops.OP_MULTI_VALUE:
-            return MultiValue(ns, name, _value(rest[2]), _dots(rest[3], data, index, KILLS_MAX))
-        case ops.OP_ADD:
-            return SetAdd(ns, name, _value(rest[2]), _dots(rest[3], data, index, KILLS_MAX))
-        case ops.OP_REMOVE:
-            return SetRemove(ns, name, _dots(rest[2], data, index, KILLS_MAX))
-        case ops.OP_INCREMENT:
-            return Increment(ns, name, _integer(rest[2]))
-        case _:
-            return Append(ns, name, _value(rest[2]))
+def _claim(rest: _Rest, *_: object) -> Payload:
+    lease_ms = unsigned(rest[1], "claim lease_ms")
+    return ops.Claim(unsigned(rest[0], "claim attempt", least=1), lease_ms)
 
 
-def _task_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
-    match code:
-        case ops.OP_CLAIM:
-            lease_ms = unsigned(rest[1], "claim lease_ms")
-            return ops.Claim(unsigned(rest[0], "claim attempt", least=1), lease_ms)
-        case ops.OP_RELEASE:
-            return ops.Release(_dots(rest[0], data, index, KILLS_MAX))
-        case ops.OP_RESULT:
-            attempt = unsigned(rest[0], "result attempt", least=1)
-            ok = rest[1]
-            if type(ok) is not bool:
-                raise FormError("malformed task result: the success flag `ok` is not a boolean")
-            return ops.Result(attempt, ok, _value(rest[2]))
-        case _:
-            unsigned(rest[0], "attest verdict")
-            return ops.Reserved(code, (rest[0], _value(rest[1])))
+def _result(rest: _Rest, *_: object) -> Payload:
+    attempt, ok = unsigned(rest[0], "result attempt", least=1), rest[1]
+    if type(ok) is not bool:
+        raise FormError("malformed task result: the success flag `ok` is not a boolean")
+    return ops.Result(attempt, ok, _value(rest[2]))
 
 
-def _payload(
-    code: int, rest: tuple[Value, ...], data: Data, *, index: int, node: WorknodeId
-) -> Payload:
-    match code:
-        case ops.OP_CREATE:
-            return _create(rest, data, node)
-        case ops.OP_MOVE:
-            return _move(rest)
-        case ops.OP_EMIT:
-            return ops.EmitEvent(_name(rest[0], data), _value(rest[1]))
-        case ops.OP_CLAIM | ops.OP_RELEASE | ops.OP_RESULT | ops.OP_ATTEST:
-            return _task_payload(code, rest, data, index)
-        case _:
-            return _cell_payload(code, rest, data, index)
+def _attest(rest: _Rest, *_: object) -> Payload:
+    return ops.Reserved(ops.OP_ATTEST, (unsigned(rest[0], "attest verdict"), _value(rest[1])))
 
 
-#: Op code → number of fields after the citations. Other codes belong to later versions.
-_FIELDS: Final = {
-    ops.OP_CREATE: 7,
-    ops.OP_MOVE: 2,
-    ops.OP_REGISTER: 3,
-    ops.OP_MULTI_VALUE: 4,
-    ops.OP_ADD: 4,
-    ops.OP_REMOVE: 3,
-    ops.OP_INCREMENT: 3,
-    ops.OP_APPEND: 3,
-    ops.OP_CLAIM: 2,
-    ops.OP_RELEASE: 1,
-    ops.OP_RESULT: 3,
-    ops.OP_EMIT: 2,
-    ops.OP_ATTEST: 2,
+#: (op code, number of fields after the citations) → the parser of those fields, which also gets
+#: the body, the op's index and its item. Other codes belong to later versions.
+_PARSERS: Final[dict[tuple[int, int], Callable[[_Rest, Data, int, WorknodeId], Payload]]] = {
+    (ops.OP_CREATE, 7): _create,
+    (ops.OP_MOVE, 2): _move,
+    (ops.OP_REGISTER, 3): lambda it, data, _, __: Register(*_field(it, data), _value(it[2])),
+    (ops.OP_MULTI_VALUE, 4): lambda it, data, index, _: MultiValue(
+        *_field(it, data), _value(it[2]), _kills(it[3], data, index)
+    ),
+    (ops.OP_ADD, 4): lambda it, data, index, _: SetAdd(
+        *_field(it, data), _value(it[2]), _kills(it[3], data, index)
+    ),
+    (ops.OP_REMOVE, 3): lambda it, data, index, _: SetRemove(
+        *_field(it, data), _kills(it[2], data, index)
+    ),
+    (ops.OP_INCREMENT, 3): lambda it, data, _, __: Increment(*_field(it, data), _integer(it[2])),
+    (ops.OP_APPEND, 3): lambda it, data, _, __: Append(*_field(it, data), _value(it[2])),
+    (ops.OP_CLAIM, 2): _claim,
+    (ops.OP_RELEASE, 1): lambda it, data, index, _: ops.Release(_kills(it[0], data, index)),
+    (ops.OP_RESULT, 3): _result,
+    (ops.OP_EMIT, 2): lambda it, data, _, __: ops.EmitEvent(_name(it[0], data), _value(it[1])),
+    (ops.OP_ATTEST, 2): _attest,
 }
 
 

@@ -25,11 +25,13 @@ from capability.limits import (
     ENTRY_BYTES_MAX,
     HEADER_BYTES_MAX,
 )
-from crdt.classes import frozen
+from crdt.classes import frozen, statically_frozen
 from crdt.codec import decode, encode, encode_bytes, unpack
 from crdt.errors import CodecError
 
 FORMAT_VERSION: Final = 1
+#: More items than an entry's array has, and few enough that the decoder need not count them first.
+_LENGTH_MAX: Final = 16
 
 LANE_AUTHORITY: Final = 0
 LANE_DATA: Final = 1
@@ -51,7 +53,7 @@ KIND_CERTIFIED: Final = 18
 KIND_FIRST_DATA: Final = 16
 
 
-@frozen
+@statically_frozen
 class Header:
     """The signed part of an entry. `leaf` is the cited grant's id, or empty for a root key."""
 
@@ -97,7 +99,7 @@ class SignedHeader:
         return (self.header_bytes, self.signature)
 
 
-@frozen
+@statically_frozen
 class Entry:
     """A complete entry. It keeps the signed bytes, so they are never re-encoded."""
 
@@ -168,7 +170,7 @@ def decode_header(data: bytes) -> Header:
 
 def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
     try:
-        value = unpack(data, size_max=ENTRY_BYTES_MAX, depth_max=1)
+        value = unpack(data, size_max=ENTRY_BYTES_MAX, depth_max=1, length_max=_LENGTH_MAX)
     except CodecError as error:
         raise FormError(f"cannot decode the log entry: {error}") from error
     # This replaces the codec's `check`, which would traverse the value again.

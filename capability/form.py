@@ -83,7 +83,7 @@ def unsigned(value: Value, what: str, *, most: int = INT_MAX, least: int = 0) ->
 
 def fixed(value: Value, size: int, what: str) -> bytes:
     """Require exactly *size* bytes."""
-    if not isinstance(value, bytes) or len(value) != size:
+    if type(value) is not bytes or len(value) != size:
         raise FormError(f"malformed {what}: expected {size} bytes, got {value!r:.80}")
     return value
 

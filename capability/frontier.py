@@ -17,7 +17,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import DOMAIN_FRONTIER, DOMAIN_PROOF, NodeKey, digest
 from capability.lane import LaneKey
 from capability.ledger import Ledger
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from crdt.codec import encode
 
 __all__ = ["BUCKETS", "Frontier", "FrontierRow", "proof_digest", "row_of"]
@@ -29,7 +29,7 @@ _EMPTY: Final = bytes(32)
 RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 
 
-@frozen
+@statically_frozen
 class FrontierRow:
     """
     The head of one lane: its *seq*, entry id, and a hash of the proof if it forked.

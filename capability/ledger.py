@@ -83,7 +83,7 @@ class Change:
     between: tuple[tuple[int, int], ...] = ()
 
     def __bool__(self) -> bool:
-        return self != NOTHING
+        return self is not NOTHING and self != NOTHING
 
 
 NOTHING = Change()

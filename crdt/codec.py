@@ -57,6 +57,13 @@ _SLOTS_PER_BYTE_MAX: Final = 4
 # allocate at most 170 KB, no more than its deepest nesting of short arrays does.
 _UNCOUNTED_BYTES_MAX: Final = 256
 
+# Data of up to this size is first decoded as if it had only short arrays, which needs no count. The
+# unpacker nests at most 1,024 deep, so it then allocates at most 2 MB.
+_TRIED_BYTES_MAX: Final = 64 * 1024
+_SHORT_LENGTH_MAX: Final = 256
+# Up to this many items, a level's ints are checked without first searching for `_OUT_OF_RANGE`.
+_CHECKED_ITEMS_MAX: Final = 256
+
 # Up to this encoded size, `_are_plain` validates a value faster than a search for `_OUT_OF_RANGE`
 # followed by `_check`.
 _WALKED_BYTES_MAX: Final = 4_096
@@ -95,9 +102,7 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
     data = _pack_checked(value)
     if len(data) <= _WALKED_BYTES_MAX and _are_plain((value,), depth_max):
         return data
-    is_suspect = _OUT_OF_RANGE.search(data) is not None
-    if is_suspect or type(value) not in _SCALARS:
-        _check(value, depth_max, ranges=is_suspect)
+    _check(value, data, depth_max)
     return data
 
 
@@ -146,13 +151,24 @@ def unpack(
         raise CodecError(
             f"the encoded data is too large: {size} bytes, at most {size_max} are accepted"
         )
-    is_counted = size > _UNCOUNTED_BYTES_MAX and length_max > _UNCOUNTED_LENGTH_MAX
-    if is_counted and _declares_more_than(data, _SLOTS_PER_BYTE_MAX * size):
-        _walk_headers(data, depth_max)
-    value = _unpack(data, length_max=length_max)
+    if size <= _UNCOUNTED_BYTES_MAX or length_max <= _UNCOUNTED_LENGTH_MAX:
+        value = _unpack(data, length_max)
+    else:
+        value = _unpack_counted(data, depth_max, length_max)
     if _pack_checked(value) != data:
         raise CodecError(f"the {size} bytes are not in canonical MessagePack form")
     return value
+
+
+def _unpack_counted(data: bytes, depth_max: int, length_max: int) -> Value:
+    if len(data) <= _TRIED_BYTES_MAX:
+        try:
+            return _unpack(data, _SHORT_LENGTH_MAX)
+        except CodecError:
+            pass  # It has a long array, or is invalid. The count below tells which.
+    if _declares_more_than(data, _SLOTS_PER_BYTE_MAX * len(data)):
+        _walk_headers(data, depth_max)
+    return _unpack(data, length_max)
 
 
 def decode_unsigned(data: bytes, *, depth_max: int) -> Value:
@@ -211,9 +227,7 @@ def check(value: Value, data: bytes, *, depth_max: int = DEPTH_MAX) -> None:
     """
     if len(data) <= _WALKED_BYTES_MAX and _are_plain((value,), depth_max):
         return
-    is_suspect = _OUT_OF_RANGE.search(data) is not None
-    if is_suspect or type(value) is tuple:
-        _check(value, depth_max, ranges=is_suspect)
+    _check(value, data, depth_max)
 
 
 def _pack_checked(value: object) -> bytes:
@@ -227,7 +241,7 @@ def _refuse(*_: object) -> NoReturn:
     raise CodecError("MessagePack maps and extension types are not allowed in this format")
 
 
-def _unpack(data: bytes, *, length_max: int = _LENGTH_MAX) -> Value:
+def _unpack(data: bytes, length_max: int = _LENGTH_MAX) -> Value:
     try:
         value: Value = msgpack.unpackb(
             data,
@@ -253,20 +267,21 @@ def _unpack(data: bytes, *, length_max: int = _LENGTH_MAX) -> Value:
 def _are_plain(items: tuple[object, ...], depth_max: int) -> bool:
     """Whether all *items* are certainly valid. If not, `_check` decides, and finds the reason."""
     for item in items:
-        if type(item) is int:
-            if not INT_MIN <= item <= INT_MAX:
+        kind = type(item)
+        if kind is int:
+            if not INT_MIN <= item <= INT_MAX:  # type: ignore[operator]
                 return False
-        elif type(item) is tuple:
-            if not (depth_max and _are_plain(item, depth_max - 1)):
+        elif kind is tuple:
+            if not depth_max or (item and not _are_plain(item, depth_max - 1)):  # type: ignore[arg-type]
                 return False
-        elif type(item) not in _SCALARS:
+        elif kind not in _SCALARS:
             return False
     return True
 
 
-def _check(value: object, depth_max: int, *, ranges: bool) -> None:
-    # Check level by level, using each level's set of types: C loops and no recursion. Ints are
-    # checked only if the packed bytes contain the prefix of an out-of-range int.
+def _check(value: object, data: bytes, depth_max: int) -> None:
+    # Check level by level, using each level's set of types: C loops and no recursion. The ints of
+    # a long level are checked only if *data* contains the prefix of an out-of-range int.
     level: Sequence[object]
     # Nearly every value is a tuple, so skip the level that would contain only that tuple.
     level, levels = (value, depth_max) if type(value) is tuple else ((value,), depth_max + 1)
@@ -279,7 +294,9 @@ def _check(value: object, depth_max: int, *, ranges: bool) -> None:
             arrays = []
         else:
             arrays = [item for item in level if type(item) is tuple or type(item) is list]
-        if ranges and not kinds <= _NO_INTS:
+        if not kinds <= _NO_INTS and (
+            len(level) <= _CHECKED_ITEMS_MAX or _OUT_OF_RANGE.search(data)
+        ):
             _check_ranges(level)
         if not arrays:
             return

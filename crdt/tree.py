@@ -233,8 +233,9 @@ class MovableTree(Generic[Id]):
 
     def parent(self, child: Id) -> Id | None:
         """Return the current parent of *child*; None for a root or an unknown node."""
-        move = self._effective.get(child)
-        return move.parent if move is not None else self._births.get(child)
+        if child in self._effective:
+            return self._effective[child].parent
+        return self._births.get(child)
 
     def position(self, child: Id) -> bytes | None:
         """Return *child*'s position among its siblings, as set by its last move, or None."""

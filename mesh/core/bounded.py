@@ -6,6 +6,7 @@ A dictionary keeps its keys in the order of insertion, so its first key is its o
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TypeVar
 
 _Key = TypeVar("_Key")
@@ -14,12 +15,15 @@ _Value = TypeVar("_Value")
 
 def drop_oldest(table: dict[_Key, _Value], size_max: int) -> None:
     """Remove the oldest keys until at most *size_max* are left."""
-    while len(table) > size_max:
-        del table[next(iter(table))]
+    if len(table) > size_max:
+        # One pass: each `iter` has to skip the places of all keys that were removed before.
+        for key in list(islice(table, len(table) - size_max)):
+            del table[key]
 
 
 def put_newest(table: dict[_Key, _Value], key: _Key, value: _Value, size_max: int) -> None:
     """Set *key* and make it the newest, even if it was present. Then apply the bound."""
     table.pop(key, None)
     table[key] = value
-    drop_oldest(table, size_max)
+    if len(table) > size_max:
+        drop_oldest(table, size_max)

@@ -38,7 +38,7 @@ class DeletePending:
     slots: tuple[int, ...]
 
 
-@frozen
+@statically_frozen
 class PutEvents:
     """A database write that appends change events. Only the last `EVENTS_KEPT_MAX` are kept."""
 

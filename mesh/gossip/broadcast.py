@@ -44,7 +44,7 @@ from typing import Protocol, TypeAlias
 
 from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from mesh.core.bounded import put_newest
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
@@ -77,7 +77,7 @@ TreeMessage: TypeAlias = Have | Graft | Prune
 Position: TypeAlias = tuple[NodeKey, int, int]
 
 
-@frozen
+@statically_frozen
 class _Origin:
     """The link on which an author's latest entry arrived, and its hop count."""
 
@@ -214,11 +214,8 @@ class Broadcast:
             effects += self.flush()
         # Most links lack the same entries, so most messages are encoded only once.
         encoded: dict[tuple[int, ...], list[bytes]] = {}
-        for link in sorted(number for number, state in self._links.items() if state.ready):
+        for link, eager in self._push_or_announce(positions, source, next_hops, now):
             state = self._links[link]
-            eager = tuple(self._push_or_announce(link, positions, source, next_hops, now))
-            if not eager:
-                continue
             if is_held:
                 self._bursts.hold(link, next_hops, (entries[i].encode() for i in eager))
             else:
@@ -248,26 +245,35 @@ class Broadcast:
         return [self._encode(Push(part, hops)) for part in batches(entries)]
 
     def _push_or_announce(
-        self, link: int, positions: Sequence[Position], source: int | None, hops: int, now: Now
-    ) -> Iterable[int]:
-        """Select the entries to push on a link, and announce the others that its peer lacks."""
-        state = self._links[link]
-        for i, (author, lane, seq) in enumerate(positions):
-            if not state.lacks(author, lane, seq):
-                continue
-            is_eager = state.eager.get(author)
-            if is_eager is None:
-                # An author's own links start eager, regardless of the default for relays.
-                is_eager = source is None or self._starts_eager(link, author)
-            if is_eager and not state.blocked and link != source:
-                yield i
-                continue
-            state.dropped += is_eager and state.blocked
-            state.announcements.add((author, lane), seq, hops)
-            if not state.blocked:
-                # The validity of other entries depends on a grant or revocation, so its
-                # announcement never waits for the next round.
-                self._announce_soon(now, is_routine=lane == LANE_DATA)
+        self, positions: Sequence[Position], source: int | None, hops: int, now: Now
+    ) -> list[tuple[int, tuple[int, ...]]]:
+        """Select the entries to push on each link, and announce the others that its peer lacks."""
+        pushes = []
+        announced = set[int]()
+        for link, state in sorted(self._links.items()):
+            eager = []
+            for i, (author, lane, seq) in enumerate(positions if state.ready else ()):
+                if not state.lacks(author, lane, seq):
+                    continue
+                is_eager = state.eager.get(author)
+                if is_eager is None:
+                    # An author's own links start eager, regardless of the default for relays.
+                    is_eager = source is None or self._starts_eager(link, author)
+                if is_eager and not state.blocked and link != source:
+                    eager.append(i)
+                    continue
+                state.announcements.add((author, lane), seq, hops)
+                if state.blocked:
+                    state.dropped += is_eager
+                else:
+                    announced.add(lane)
+            if eager:
+                pushes.append((link, tuple(eager)))
+        if announced:
+            # The validity of other entries depends on a grant or revocation, so its announcement
+            # never waits for the next round.
+            self._announce_soon(now, is_routine=announced == {LANE_DATA})
+        return pushes
 
     def _starts_eager(self, link: int, author: NodeKey) -> bool:
         """Whether to relay an author's entries on a link that has no mode for that author yet."""
@@ -295,6 +301,8 @@ class Broadcast:
             put_newest(self._origins, author, _Origin(source, hops), TREES_MAX)
             if nearest is not None and hops - nearest[0] >= OPTIMIZE_HOPS_MIN:
                 nearer[author] = GraftRequest(nearest[1], (author, lane), seq, nearest[0])
+        if not nearer:
+            return []
         # Graft only peers that have answered earlier grafts. Another peer might replace a working
         # link in the tree, and then push nothing.
         responsive = {link for link, state in self._links.items() if not state.unanswered} - {
@@ -325,6 +333,10 @@ class Broadcast:
         # A new entry that the peer relayed clears its count of unanswered grafts. A push of only
         # its own new entries reduces the count by one.
         state.unanswered = 0 if relayed else max(state.unanswered - bool(new_authors), 0)
+        if relayed:
+            state.duplicate_pushes = 0
+        if not already_stored:
+            return []
         rows = {
             (author, lane): self._replica.row(author, lane) for author, lane, _ in already_stored
         }
@@ -334,9 +346,7 @@ class Broadcast:
             for author, lane, seq in already_stored
             if seq <= rows[author, lane].seq and not rows[author, lane].proof
         } - new_authors
-        if relayed:
-            state.duplicate_pushes = 0
-        elif duplicates - {state.peer}:
+        if not relayed and duplicates - {state.peer}:
             state.duplicate_pushes += 1
         effects: list[Effect] = []
         to_prune = []

@@ -46,7 +46,7 @@ def read_flag(value: Value, what: str) -> bool:
 def read_encoded(value: Value) -> tuple[bytes, ...]:
     """Read a list of encoded entries, checking only their size."""
     items = array(value, "entries", most=ENTRIES_MAX)
-    return tuple(binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items)
+    return tuple([binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items])
 
 
 def write_push(push: Push) -> Fields:

@@ -154,9 +154,10 @@ class Subscriptions:
 
     def publish(self, events: Sequence[Event]) -> None:
         """Deliver newly committed events to all subscribers. Cost: O(events × subscribers)."""
-        for event in events:
-            self.last_cursor = max(self.last_cursor, event.cursor)
-            for subscription in self._all:
+        if events:
+            self.last_cursor = max(self.last_cursor, events[-1].cursor)
+        for subscription in self._all:
+            for event in events:
                 subscription.offer(event)
 
     def read(self, after: int) -> list[Event]:

@@ -88,6 +88,8 @@ class Admitted:
 
     def note(self, change: Change) -> None:
         """Merge in the ledger's result for one entry or fork proof."""
+        if not change:
+            return
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)

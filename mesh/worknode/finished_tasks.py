@@ -84,7 +84,7 @@ class FinishedTasks:
     def page_number(self, node: bytes) -> int | None:
         """Return the number of the disk page that stores an evicted task; None if not evicted."""
         rows = self._buckets.get(_bucket_of(node)) if self._count else None
-        if rows is None or (start := _find(rows, node, _ROW_BYTES)) < 0:
+        if rows is None or node not in rows or (start := _find(rows, node, _ROW_BYTES)) < 0:
             return None
         return int.from_bytes(rows[start + WORKNODE_BYTES : start + _ROW_BYTES], "big")
 

@@ -25,6 +25,9 @@ _ENDS_MAX: Final = 262_144
 _SCOPE_DEPTH_MAX: Final = CHAIN_DEPTH_MAX * STEPS_MAX
 #: The overhead of one cached set of stops, in entries: a dictionary, a key and a set.
 _ENDS_OF_SET: Final = 4
+#: Cached (scopes, item) pairs, since any member can issue any number of grants. A guess.
+_WITHIN_MAX: Final = 65_536
+_NOTHING: Final = frozenset[WorknodeId]()
 
 
 class Origin(NamedTuple):
@@ -96,6 +99,35 @@ class Origins:
     _ends_count: int = 0
     #: Shortcuts from far below any possible scope: an ancestor that is still below all scopes.
     _shortcuts: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
+    #: The items that are known to be within each tuple of scopes, and their number.
+    _within: dict[tuple[WorknodeId, ...], set[WorknodeId]] = field(factory=dict, repr=False)
+    _within_count: int = 0
+
+    def is_within(self, node: WorknodeId, scopes: tuple[WorknodeId, ...]) -> bool:
+        """
+        Whether *node* is known to be one of *scopes*, or to have been created below one.
+
+        Origins never change, so a yes is cached, for all grants with these scopes. Cost: O(1) if
+        the item or its parent has had a yes, and otherwise that of `missing_ancestor`.
+        """
+        known = self._within.get(scopes, _NOTHING)
+        if node in known:
+            return True
+        origin = self.get(node) if known else None
+        is_below_known = origin is not None and origin.parent in known
+        if not (is_below_known or self.missing_ancestor(node, frozenset(scopes))[0]):
+            return False
+        if self._within_count >= _WITHIN_MAX:
+            self._within.clear()
+            self._within_count = 0
+        self._within.setdefault(scopes, set()).add(node)
+        self._within_count += 1
+        return True
+
+    def are_within(self, nodes: tuple[WorknodeId, ...], scopes: tuple[WorknodeId, ...]) -> bool:
+        """Whether `is_within` holds for all *nodes*."""
+        are_known = self._within.get(scopes, _NOTHING).issuperset(nodes)
+        return are_known or all(self.is_within(node, scopes) for node in nodes)
 
     def get(self, node: WorknodeId) -> Origin | None:
         return self.of.get(node) or self.ahead.get(node)

@@ -315,7 +315,11 @@ class Store:
 
     def put(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
         """Apply a register write."""
-        cell = self._cell(self._stamp(node, hlc, at), key)
+        cells = self._stamp(node, hlc, at).cells
+        if key not in cells:
+            cells[self.key(key)] = RegisterCell(hlc, at, value)
+            return
+        cell = cells[key]
         assert isinstance(cell, RegisterCell)
         cell.put(hlc, at, value, self.order)
 
@@ -380,9 +384,11 @@ class Store:
 
     def key(self, key: CellKey) -> CellKey:
         """Intern a cell key: a million fields share about a hundred keys."""
-        if len(self._keys) >= _KEYS_MAX:
-            self._keys.clear()
-        return self._keys.setdefault(key, key)
+        if key not in self._keys:
+            if len(self._keys) >= _KEYS_MAX:
+                self._keys.clear()
+            self._keys[key] = key
+        return self._keys[key]
 
     def add(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
         """Apply an operation that adds a value to a set, multi-value or append-only field."""

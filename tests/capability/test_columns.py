@@ -17,6 +17,14 @@ from crdt.errors import CodecError
 NODES = tuple(bytes([i]) * 16 for i in range(3))
 NAMES = ("status", "title")
 
+
+@pytest.fixture(autouse=True, scope="module")
+def _columns_for_every_body():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("capability.data_body.COLUMN_OPS_MIN", 0)
+        yield
+
+
 scalars = st.none() | st.booleans() | st.integers(-INT_MAX, INT_MAX) | st.text() | st.binary()
 odd = scalars | st.just(()) | st.just((0, 1)) | st.just((9,)) | st.tuples(st.tuples())
 plain = st.tuples(

@@ -349,6 +349,8 @@ def test_short_hash_list_skips_the_scan_and_a_longer_one_is_refused(
     data = encode(hashes)
     assert decode(data, size_max=len(data)) == hashes
     monkeypatch.setattr(codec, "_walk_headers", None)
+    assert decode(data, size_max=len(data)) == hashes
+    monkeypatch.setattr(codec, "_SHORT_LENGTH_MAX", 199)
     with pytest.raises(TypeError):
         decode(data, size_max=len(data))
     assert decode(data, size_max=len(data), length_max=200) == hashes

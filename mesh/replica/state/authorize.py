@@ -27,6 +27,7 @@ from capability.ops import (
     EmitEvent,
     Move,
     Op,
+    Register,
     Release,
     Reserved,
     Result,
@@ -83,9 +84,9 @@ def _rejected(reason: str) -> Authorization:
 
 
 def _within(origins: Origins, authority: Authority, node: WorknodeId) -> Authorization:
-    reached, missing = origins.missing_ancestor(node, frozenset(authority.scopes))
-    if reached:
+    if origins.is_within(node, authority.scopes):
         return VALID
+    _, missing = origins.missing_ancestor(node, frozenset(authority.scopes))
     if missing is None:
         return _rejected("outside the grant's scope")
     return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, missing)
@@ -157,11 +158,15 @@ def authorize_op(
     """
     if op.code in STRICT and op.age != 0:
         return _rejected("a strict operation is stamped at sealing")
-    name = getattr(op.payload, "name", None)
-    denied = authority.denies(op_code=op.code, field=name, session=session, seq=seq)
-    if denied is not None:
-        return _rejected(str(denied))
+    if authority.caveats or authority.denied is not None:
+        name = getattr(op.payload, "name", None)
+        denied = authority.denies(op_code=op.code, field=name, session=session, seq=seq)
+        if denied is not None:
+            return _rejected(str(denied))
     match op.payload:
+        # Most operations are registers, and each pattern before theirs would cost them time.
+        case Register() as payload:
+            return _field(origins, authority, op, payload.ns, author)
         case Create() as payload:
             return _create(origins, authority, payload, author)
         case Move() as payload:

@@ -182,8 +182,8 @@ class EntryStore:
     def committed(self) -> None:
         """After a database commit, free the in-memory copies of what is now on disk."""
         if self.uncommitted:
-            for n, entry in self.uncommitted.items():
-                self.remember(n, entry)
+            self.recent.update(self.uncommitted)
+            drop_oldest(self.recent, _RECENT_MAX)
             self.uncommitted.clear()
             self.touch_uncommitted.clear()
         self.store.worknodes.cool()

@@ -8,8 +8,8 @@ from itertools import repeat
 from typing import Final, NamedTuple
 
 from capability.ids import TRASH, NodeKey, WorknodeId
-from capability.ops import Claim, Create, Move, Op, Release, Result
-from crdt.classes import frozen
+from capability.ops import Claim, Create, Move, Op, Register, Release, Result
+from crdt.classes import statically_frozen
 from crdt.codec import Value
 from mesh.worknode.bookkeeping import BOOKKEEPING
 
@@ -40,7 +40,7 @@ def correction(node: WorknodeId, hlc: int) -> Draft:
 _new_draft: Final[Callable[[Iterable[object]], Draft]] = partial(tuple.__new__, Draft)
 
 
-@frozen
+@statically_frozen
 class EntryInfo:
     """The metadata of an entry that is needed to apply its operations."""
 
@@ -69,7 +69,10 @@ class EventDrafts:
 
     def note(self, op: Op) -> None:
         payload = op.payload
-        if isinstance(payload, Create):
+        if isinstance(payload, Register):
+            if payload.name not in BOOKKEEPING:
+                self._note_field(op.node, payload.name)
+        elif isinstance(payload, Create):
             self._others.append(("node.created", op.node, payload.kind))
         elif isinstance(payload, Move):
             kind = "node.archived" if payload.parent == TRASH else "node.moved"

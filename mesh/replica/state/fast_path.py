@@ -10,50 +10,15 @@ rejections.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from capability.authority import Authority
 from capability.data_body import Data
 from capability.ids import WorknodeId
 from capability.ops import NS_SELF, OP_REGISTER
-from crdt.classes import define, field
+from crdt.classes import define
 from mesh.replica.state.authorize import NAMESPACE_PERMS
 from mesh.replica.state.event_drafts import EntryInfo
 from mesh.worknode.store import Origins, Store
-
-#: Cached (grant, item) scope results, over all grants, since any member can issue any number of
-#: grants. An estimate: at most 15 MB.
-_COVERED_MAX = 131_072
-_NOTHING: Final = frozenset[WorknodeId]()
-
-
-@define
-class Coverage:
-    """
-    A cache of the items known to be within a grant's scopes.
-
-    Origins and grants are immutable, so a positive result is permanent. Negative results are not
-    cached.
-    """
-
-    _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
-    _count: int = 0
-
-    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], origins: Origins) -> bool:
-        """Whether all *nodes* are in scope. Cost: O(nodes), and O(depth) per uncached one."""
-        known = self._covered.get(authority.leaf, _NOTHING)
-        if known.issuperset(nodes):
-            return True
-        stop = frozenset(authority.scopes)
-        found = [node for node in nodes if node not in known]
-        if not all(origins.missing_ancestor(node, stop)[0] for node in found):
-            return False
-        if self._count + len(found) > _COVERED_MAX:
-            self._covered.clear()
-            self._count = 0
-        self._covered.setdefault(authority.leaf, set()).update(found)
-        self._count += len(found)
-        return True
 
 
 def may_write_fields(
@@ -75,7 +40,6 @@ class PlainFold:
     """Applies an entry's last-writer-wins field writes in bulk, if all are authorized."""
 
     store: Store
-    coverage: Coverage = field(factory=Coverage)
 
     def fold(
         self, facts: EntryInfo, data: Data, authority: Authority, origins: Origins
@@ -97,7 +61,7 @@ class PlainFold:
         }
         if not may_write_fields(authority, fields, session=data.session, seq=facts.seq):
             return None
-        if not self.coverage.covers(authority, data.nodes, origins):
+        if not origins.are_within(data.nodes, authority.scopes):
             return None
         self.store.put_all(facts.n, facts.hlc, data.nodes, data.names, columns)
         nodes = map(data.nodes.__getitem__, columns.nodes)

@@ -14,10 +14,9 @@ from typing import Final
 from capability.authority import Authority
 from capability.data_body import Data, is_padding, parse_op
 from capability.entry import Entry
-from capability.ids import CLASS_OWN, TRASH, NodeKey, WorknodeId
+from capability.ids import CLASS_OWN, TRASH, WorknodeId
 from capability.ledger import Ledger
 from capability.ops import (
-    LOOSE,
     Append,
     Claim,
     Create,
@@ -50,10 +49,6 @@ from mesh.worknode.record import STUB
 from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
 from mesh.worknode.task_state import Step
 
-#: Limits of the permission cache: results per grant, and grants. An estimate of the items that one
-#: agent works on.
-_ALLOWED_MAX: Final = 4_096
-_ALLOWED_GRANTS_MAX: Final = 64
 #: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
 _BODIES_MAX: Final = 8
 #: Restates that a pruned item was archived. It precedes all other moves, since its author may not
@@ -83,8 +78,6 @@ class Context:
     authority: Authority
     moves: list[tuple[tree.Move[WorknodeId], int, Dot]]
     events: EventDrafts
-    #: Authorized (item, namespace) pairs. They stay valid until origins are forgotten.
-    allowed: set[tuple[WorknodeId, int]] = field(factory=set)
 
 
 def _names_before_first(op: Op, seq: int) -> bool:
@@ -137,8 +130,6 @@ class Fold:
     reauthorized: set[int] = field(factory=set)
     #: Creates that a rebuild has undone. If one returns with its parent, that is a correction.
     _undone: set[Dot] = field(factory=set)
-    #: A bounded cache of `Context.allowed` by (leaf, author).
-    _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         self.origins = self.store.authorization_origins()
@@ -168,8 +159,6 @@ class Fold:
         if self._stops is not None:
             self._stops.ends.clear()
         self.origins = self.store.authorization_origins()
-        self._plain = PlainFold(self.store)
-        self._allowed.clear()
         return touched
 
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
@@ -243,15 +232,15 @@ class Fold:
         events = EventDrafts(facts, data.session)
         left: Iterable[int] = range(len(data.ops)) if indexes is None else indexes
         # In a rebuild most entries touch a single item, so usually the whole entry applies.
-        if indexes is None and (only is None or all(node in only for node in data.nodes)):
+        is_whole = indexes is None and (only is None or all(node in only for node in data.nodes))
+        if is_whole and data.registers is not None:
             written = self._plain.fold(facts, data, authority, self.origins)
             if written is not None:
                 if not self.is_quiet:
                     events.note_fields(written)
                 left = data.others()
         moves: list[tuple[tree.Move[WorknodeId], int, Dot]] = []
-        allowed = self._allowed_by(authority.leaf, facts.author)
-        context = Context(facts, data.session, data.refs, authority, moves, events, allowed)
+        context = Context(facts, data.session, data.refs, authority, moves, events)
         for index in left:
             op = parse_op(data, index)
             if op is None:
@@ -271,14 +260,6 @@ class Fold:
         if facts.n in self.table.adopted:
             return self.ledger.adopter(self.table.header(facts.n), facts.id)
         return self.ledger.authority(facts.leaf, facts.author)
-
-    def _allowed_by(self, leaf: bytes, author: NodeKey) -> set[tuple[WorknodeId, int]]:
-        allowed = self._allowed.get((leaf, author))
-        if allowed is None or len(allowed) > _ALLOWED_MAX:
-            if len(self._allowed) >= _ALLOWED_GRANTS_MAX:
-                self._allowed.clear()
-            allowed = self._allowed[leaf, author] = set()
-        return allowed
 
     def fold_op(self, context: Context, index: int, op: Op) -> None:
         """Authorize one operation and apply it if permitted; a move is queued for the caller."""
@@ -312,10 +293,6 @@ class Fold:
         """Whether the grant permits this operation. If that is still unknown, queue it."""
         facts = context.facts
         authority = context.authority
-        # Without caveats, a field's authorization depends only on its item and namespace.
-        plain = op.code in LOOSE and not authority.caveats
-        if plain and (op.node, op.payload.ns) in context.allowed:  # type: ignore[union-attr]
-            return True
         found = authorize_op(
             op,
             authority=authority,
@@ -325,8 +302,6 @@ class Fold:
             origins=self.origins,
         )
         if found.verdict is Verdict.COUNTS:
-            if plain:
-                context.allowed.add((op.node, op.payload.ns))  # type: ignore[union-attr]
             return True
         if found.verdict is Verdict.UNDECIDED:
             assert found.missing is not None
@@ -389,7 +364,8 @@ class Fold:
                 store.add(node, key, hlc, at, value)
             case SetAdd(ns, name, value, kills):
                 key = (ns, name, SET)
-                store.kill(node, key, hlc, at, resolve(kills))
+                if kills:
+                    store.kill(node, key, hlc, at, resolve(kills))
                 store.add(node, key, hlc, at, value)
             case SetRemove(ns, name, kills):
                 store.kill(node, (ns, name, SET), hlc, at, resolve(kills))

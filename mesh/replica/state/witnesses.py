@@ -28,15 +28,19 @@ class Witnesses:
     _latest: dict[NodeKey, bytes] = field(factory=dict)
     #: For each of those ids: a witness's author → its entry number; at most `WITNESSES_MIN`.
     _by_id: dict[bytes, dict[NodeKey, int]] = field(factory=dict)
+    #: Those ids that have fewer than `WITNESSES_MIN`.
+    _wanting: set[bytes] = field(factory=set)
 
     def add(self, n: int, entry: Entry, heads: Iterable[bytes]) -> None:
         """Record that data entry number *n* has arrived, and lists *heads*."""
         author = entry.header.author
         self._forget(author)
-        for head in heads:
-            witnesses = self._by_id.get(head)
-            if witnesses is not None and len(witnesses) < WITNESSES_MIN:
-                witnesses.setdefault(author, n)
+        for head in self._wanting.intersection(heads):
+            witnesses = self._by_id[head]
+            witnesses.setdefault(author, n)
+            if len(witnesses) == WITNESSES_MIN:
+                self._wanting.remove(head)
+        self._wanting.add(entry.id)
         self._latest[author] = entry.id
         self._by_id[entry.id] = {}
         if len(self._latest) > PEERS_MAX:
@@ -48,4 +52,5 @@ class Witnesses:
 
     def _forget(self, author: NodeKey) -> None:
         if author in self._latest:
-            del self._by_id[self._latest.pop(author)]
+            del self._by_id[latest := self._latest.pop(author)]
+            self._wanting.discard(latest)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -14,13 +13,18 @@ from capability.bodies import CAVEAT_FIELDS, CAVEAT_SEQ
 from capability.entry import Entry
 from capability.ids import root_worknode
 from capability.verifier import data_of
-from mesh.replica.state import entry_store, fast_path, fold
-from mesh.replica.state.fast_path import Coverage, PlainFold, may_write_fields
+from mesh.replica.state import entry_store
+from mesh.replica.state.fast_path import PlainFold, may_write_fields
 from mesh.replica.state.fold import entry_info
-from mesh.worknode.store import Origins
 from tests.mesh.replica.raw_writer import create, put, raw_writer, root_writer
 from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
+
+
+@pytest.fixture(autouse=True)
+def _columns_for_every_body(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("capability.data_body.COLUMN_OPS_MIN", 0)
+
 
 PERMS = (permissions.ALL, permissions.MEMBER, permissions.READ | permissions.OWN, permissions.PLAN)
 CAVEATS: tuple[tuple[tuple[int, object], ...], ...] = (
@@ -91,9 +95,7 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
     mesh, entries = random_entries(Random(number))
     roomy = node_of(mesh, mesh.root)
     roomy.receive(entries)
-    monkeypatch.setattr(fast_path, "_COVERED_MAX", 1)
-    monkeypatch.setattr(fold, "_ALLOWED_MAX", 1)
-    monkeypatch.setattr(fold, "_ALLOWED_GRANTS_MAX", 1)
+    monkeypatch.setattr("mesh.worknode.origins._WITHIN_MAX", 1)
     monkeypatch.setattr(entry_store, "_RECENT_MAX", 1)
     narrow = node_of(mesh, mesh.root)
     for entry in entries:
@@ -102,39 +104,10 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
     narrow.reload()
     assert narrow.replica.state_hash() == roomy.replica.state_hash()
     assert len(narrow.replica.entry_store.recent) <= 1
-    assert len(narrow.replica.entry_store.fold._allowed) <= 1
+    assert narrow.replica.entry_store.fold.origins._within_count <= 1
 
 
 # The fast path must be taken where possible: the result is the same, at a tenth of the cost.
-
-
-def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fast_path, "_COVERED_MAX", 2)
-    scenario = Scenario()
-    creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
-    scenario.node.receive([scenario.root.data(*creates)])
-    origins = scenario.node.replica.store.authorization_origins()
-    authority = scenario.node.replica.entry_store.ledger.authority(
-        scenario.bob.leaf, scenario.bob.author
-    )
-    assert authority is not None
-    first, second, third = (op.node for op in creates)
-    coverage = Coverage()
-    assert not coverage.covers(authority, (b"?" * 16,), origins)
-    assert coverage.covers(authority, (first,), origins)
-    assert coverage.covers(authority, (first, second), origins)
-    # Answered from the cache: none of these origins leads there.
-    nothing = Origins(scenario.top, {}, {})
-    assert coverage.covers(authority, (second, first), nothing)
-    assert not coverage.covers(authority, (first, third), nothing)
-    assert coverage.covers(authority, (third,), origins)
-    assert coverage._covered == {scenario.bob.leaf: {third}}
-    # The limit covers all grants together, since anyone can sign any number.
-    others = [evolve(authority, leaf=bytes([number]) * 32) for number in range(5)]
-    for other in others:
-        assert coverage.covers(other, (first,), origins)
-        assert not coverage.covers(evolve(other, leaf=b"?"), (b"?" * 16,), origins)
-    assert coverage._covered == {other.leaf: {first} for other in others[-2:]}
 
 
 def test_fields_are_valid_if_each_is_permitted() -> None:
@@ -179,7 +152,7 @@ def test_fast_path_is_used_only_if_the_whole_entry_applies() -> None:
     fold = scenario.node.replica.entry_store.fold
     fold._plain = Seeing()  # type: ignore[assignment]
     other = create(scenario.top, shared=b"other")
-    scenario.node.receive([scenario.root.data(other)])
+    scenario.node.receive([scenario.root.data(other, put(other.node, "g", 1))])
     seen.clear()
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1), put(other.node, "f", 1))])
     assert len(seen) == 1
@@ -187,4 +160,5 @@ def test_fast_path_is_used_only_if_the_whole_entry_applies() -> None:
     fold.fold_again([other.node])
     assert len(seen) == 2
     fold.fold_again([scenario.task, other.node])
-    assert len(seen) == 2 + len(set(fold.touching(scenario.task)) | set(fold.touching(other.node)))
+    entries = {*fold.touching(scenario.task), *fold.touching(other.node)}
+    assert len(seen) == 2 + sum(fold.data_at(n).registers is not None for n in entries)

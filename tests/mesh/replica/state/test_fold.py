@@ -14,7 +14,6 @@ from capability.ops import NS_SELF, OP_REGISTER, Op, Register
 from capability.verifier import data_of
 from crdt.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.replica.state import fold as module
-from mesh.replica.state.authorize import Authorization, authorize_op
 from mesh.replica.state.compare import same_waiting_ops
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import add, create, inc, put, raw_writer, rem
@@ -120,39 +119,6 @@ def test_bodies_are_cached_temporarily(monkeypatch: pytest.MonkeyPatch) -> None:
         entry = scenario.node.log()[n - 1]
         assert fold._body(n) == data_of(entry)
     assert list(fold._bodies) == [2, 3]
-
-
-def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Scenario()
-    # The scenario's own Worknode is cached too.
-    monkeypatch.setattr(module, "_ALLOWED_MAX", 3)
-    creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
-    scenario.node.receive([scenario.root.data(*creates)])
-    first, second, third = (op.node for op in creates)
-    authorized: list[bytes] = []
-
-    def recording(op: Op, **options: object) -> Authorization:
-        authorized.append(op.node)
-        return authorize_op(op, **options)  # type: ignore[arg-type]
-
-    monkeypatch.setattr(module, "authorize_op", recording)
-    for node in (first, first, second, first, third, third):
-        scenario.node.receive([scenario.bob.data(inc(node, "n", 1))])
-    # The cache was cleared when it exceeded the limit.
-    assert authorized == [first, second, third, third]
-    assert not scenario.refused
-
-
-def test_permission_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Scenario()
-    monkeypatch.setattr(module, "_ALLOWED_GRANTS_MAX", 2)
-    allowed = scenario.node.replica.entry_store.fold._allowed
-    assert list(allowed) == [(scenario.bob.leaf, scenario.bob.author)]
-    scenario.node.receive([scenario.root.data(inc(scenario.task, "n", 1))])
-    assert len(allowed) == 2
-    carol = raw_writer(scenario.mesh, "carol")
-    scenario.node.receive([scenario.root.grant(carol), carol.data(inc(scenario.task, "n", 1))])
-    assert list(allowed) == [(carol.leaf, carol.author)]
 
 
 def test_reference_before_the_first_entry_is_invalid() -> None:
