@@ -231,8 +231,9 @@ class Delegation:
             self._changed = store.follow_rarely()
             self._changed.update(store.unfinished())
         backlog.refresh()
-        while self._changed:
-            node = self._changed.pop()
+        changed = store.notable(self._changed)
+        self._changed.clear()
+        for node in changed:
             row = backlog.row(node) if store.register(node, NS_PLAIN, OPT_IN) else None
             if row and not row.is_task:
                 self._opted_in.add(node)

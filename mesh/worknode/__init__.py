@@ -96,6 +96,7 @@ Memory and speed in a large tree:
 - `finished_tasks` and `origin_index`: finding *evicted* records, and origins, in those pages.
 - `unfinished`: walking a subtree without reading evicted records.
 - `siblings` and `families`: the cached order of a parent's children, and those that are not tasks.
+- `routine`: the plain items of a batch, which need few rules and concern few services.
 - `inheritance`: the cached ancestors of a parent, and the rules that its children inherit.
 - `change_feed`: how a cache learns which items have changed, or that the store was replaced.
 """

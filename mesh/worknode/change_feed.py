@@ -38,10 +38,14 @@ class ChangeFeed:
         self.changed = store.follow_rarely() if rarely else store.follow()
         return True
 
-    def take(self, store: Store) -> list[WorknodeId]:
-        """Remove and return the changed items, sorted. A new store gives all unfinished ones."""
+    def take_notable(self, store: Store) -> list[WorknodeId]:
+        """
+        Remove the changed items, and return those that are not routine, sorted.
+
+        For a new store, all unfinished items count as changed.
+        """
         if self.attach(store):
             self.changed.update(store.unfinished())
-        changed = sorted(self.changed)
+        changed = sorted(store.notable(self.changed))
         self.changed.clear()
         return changed

@@ -99,6 +99,8 @@ class Worknode:
     _state_inputs: tuple[object, ...] = field(default=(), eq=False, repr=False)
     #: The cache of `mesh.worknode.lifecycle.history_of`, which the store drops on each change.
     history: object = field(default=None, eq=False, repr=False)
+    #: The cache of `mesh.worknode.routine.routine_kind`, which the store drops too.
+    routine: str | None = field(default=None, eq=False, repr=False)
 
     def register(self, ns: int, name: str) -> RegisterCell | None:
         """Return the latest write to a single-valued field; None if it was never written."""

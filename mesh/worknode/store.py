@@ -57,6 +57,7 @@ from mesh.worknode.record import (
     with_finished_flag,
 )
 from mesh.worknode.record_cache import RecordCache
+from mesh.worknode.routine import routine_kind
 from mesh.worknode.siblings import Siblings
 from mesh.worknode.task_state import EntryOrder, Step, TaskState
 
@@ -227,6 +228,7 @@ class Store:
         if record is None:
             record = self.worknodes[node] = Worknode()
         record.history = None
+        record.routine = None
         if node in self.inheritance.watched:
             self.inheritance.forget(node)
         self.dirty.add(node)
@@ -274,8 +276,10 @@ class Store:
         self.worknodes.evict(leaves, latest_hlc)
         for evicted in self._eviction_followers:
             evicted.update(leaves)
-        for changed in self._rare_followers:
-            changed -= {node for node in leaves if not self._tree.is_ancestor(TRASH, node)}
+        if self._rare_followers:
+            unarchived = {node for node in leaves if not self._tree.is_ancestor(TRASH, node)}
+            for changed in self._rare_followers:
+                changed.difference_update(unarchived)
 
     def _stamp(self, node: WorknodeId, hlc: int, at: Dot) -> Worknode:
         record = self.touch(node)
@@ -465,6 +469,11 @@ class Store:
             return node == self.root or bool(self._hot[node].creates)
         return node == self.root or is_created(self.worknodes.mark(node) or 0)
 
+    def notable(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
+        """Return *nodes* without the routine items (`mesh.worknode.routine`). None is decoded."""
+        hot = self._hot
+        return [node for node in nodes if node not in hot or not routine_kind(hot[node])]
+
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
         """
         Return the dot and data of the create that decides an item's kind; None if there is none.
@@ -596,7 +605,7 @@ class Store:
 
     def flag_if_finished(self, node: WorknodeId) -> None:
         """Set the finished flag on a just-read item's serialized record, if it now applies."""
-        if self.is_flagged_finished(node):
+        if node in self._hot or self.is_flagged_finished(node):
             return
         packed = self.worknodes.packed(node)
         record = self.worknodes.unpacked(node)

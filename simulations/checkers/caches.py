@@ -5,6 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from attrs import evolve
+
+from mesh.worknode.routine import routine_kind
+from mesh.worknode.task import general_row, row_of
+
 if TYPE_CHECKING:
     from mesh.worknode.store import Store
 
@@ -20,3 +25,12 @@ def stale_inheritance(store: Store) -> Iterator[str]:
         for derive, value in list(known.items()):
             if derive(store, parent) != value:
                 yield f"the cached {derive.__name__} of item {parent.hex()[:8]} is stale"
+
+
+def wrongly_routine(store: Store) -> Iterator[str]:
+    """Describe each item in memory that counts as routine, although a general rule applies."""
+    for node, record in list(store.worknodes.hot().items()):
+        if routine_kind(record) != routine_kind(evolve(record, routine=None)):
+            yield f"item {node.hex()[:8]} has changed since it was judged routine or notable"
+        elif routine_kind(record) and row_of(store, node) != general_row(store, node):
+            yield f"the row of the routine item {node.hex()[:8]} differs from the general one"

@@ -4,6 +4,7 @@ The tree has no cycle, and every item has exactly one position.
 After a step with moves, a sample of the moved items is followed up to the root or the trash. At
 rest the whole tree is checked: each parent's children are exactly the items that name it, in the
 right order. Both times, the cached ancestors and inherited rules are compared with fresh ones.
+At rest, so are the rows of routine items.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from capability.ids import TRASH, WorknodeId
 from capability.ops import OP_MOVE
 from mesh.core.records import PutEntry, Record
 from mesh.worknode.gates import gates_over
-from simulations.checkers.caches import stale_inheritance
+from simulations.checkers.caches import stale_inheritance, wrongly_routine
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
@@ -70,6 +71,8 @@ class Tree(Checker):
                     host, f"the tree has {len(store.origins)} items, but lists {children} children"
                 )
             self._check_cache(host, store.root)
+            wrong = next(wrongly_routine(store), "")
+            self.require(host, wrong, that=not wrong)
             for parent_id in parents:
                 # The store caches the order from the last read, such as by `ReadYourWrites`.
                 sort_keys = (

@@ -23,6 +23,7 @@ from mesh.worknode.gates import checked_task
 from mesh.worknode.parts import is_closing, last_part
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import USAGE, delivering_claims, review_claims
+from mesh.worknode.routine import routine_kind
 from mesh.worknode.task_state import LOST, Step, TaskState, is_ok, sort_key
 from mesh.worknode.text import from_json, to_json
 
@@ -272,6 +273,11 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
         return []
     final = replica.store.task_state(task_id)
     reports = reports_of(replica, task_id)
+    if routine_kind(record) and record.steps[-1] is (final.result or final.holder):
+        # It has one claim, which stands or has succeeded.
+        first = record.steps[0]
+        reported = reports.get((replica.author_of(first.at), first.attempt)) or Reported()
+        return [Run(first, reported, end=final.result, result=final.result)]
     delivered = delivering_claims(record, final)
     reviews = review_claims(record, final)
     # When each run ended is not stored, so the task is replayed.
