@@ -13,7 +13,7 @@ from itertools import islice
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.worknode.files import FileRecord, file_record
+from mesh.worknode.files import FileRecord, digest_of, file_record
 from mesh.worknode.finished_tasks import CONTENT
 from mesh.worknode.store import Store
 
@@ -46,11 +46,11 @@ class FileIndex:
             node = self._stale.pop()
             if node in self._digests:
                 self._drop(node)
-            if (record := file_record(self.store, node)) is not None:
+            if (digest := digest_of(self.store, node)) is not None:
                 self.changed.add(node)
                 if node not in finished:
-                    self._digests[node] = record.digest
-                    self._by_digest.setdefault(record.digest, set()).add(node)
+                    self._digests[node] = digest
+                    self._by_digest.setdefault(digest, set()).add(node)
         if not self._stale:
             self._stale.clear()  # An emptied set keeps its memory until it is cleared.
         return not self._stale

@@ -20,7 +20,6 @@ from crdt.classes import statically_frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.parts import part_of
-from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
 
 KIND: Final = "artefact"
@@ -82,9 +81,8 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     creation = store.creation(node)
     if creation is None or creation[1].kind != KIND:
         return None
-    cells = store.worknodes[node].cells
-    reader = FieldReader(cells, ())
-    match reader.register(NS_PLAIN, CONTENT):
+    record = store.worknodes[node]
+    match record.value(NS_PLAIN, CONTENT):
         case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
             pass
         case _:
@@ -93,19 +91,30 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     return FileRecord(
         id=node,
         owner=store.origins[node].parent if parent is None or parent == TRASH else parent,
-        name=_text(reader.register(NS_PLAIN, "title")),
+        name=_text(record.value(NS_PLAIN, "title")),
         digest=digest,
         size=size,
         media_type=media_type,
-        role=_text(reader.register(NS_PLAIN, ROLE)) or ROLE_DEFAULT,
-        meta=_meta(reader.register(NS_PLAIN, META)),
-        is_pinned=reader.register(NS_PLAIN, PINNED) is True,
-        is_deleted=reader.register(NS_PLAIN, DELETED) is True,
-        holders=_holders(store, cells.get((NS_COMMENT, COPIES, SET))),
+        role=_text(record.value(NS_PLAIN, ROLE)) or ROLE_DEFAULT,
+        meta=_meta(record.value(NS_PLAIN, META)),
+        is_pinned=record.value(NS_PLAIN, PINNED) is True,
+        is_deleted=record.value(NS_PLAIN, DELETED) is True,
+        holders=_holders(store, record.cells.get((NS_COMMENT, COPIES, SET))),
         author=store.order(dot_entry(creation[0]))[0],
         created_ms=milliseconds(creation[1].hlc),
-        is_executable=reader.register(NS_PLAIN, EXECUTABLE) is True,
+        is_executable=record.value(NS_PLAIN, EXECUTABLE) is True,
     )
+
+
+def digest_of(store: Store, node: WorknodeId) -> bytes | None:
+    """Return the `digest` of a `file_record`, without reading the rest; None for other items."""
+    creation = store.creation(node)
+    if creation is None or creation[1].kind != KIND:
+        return None
+    match store.value(node, NS_PLAIN, CONTENT):
+        case (int(tag), bytes(digest), int(), str()) if tag == TAG_ATTACHMENT:
+            return digest
+    return None
 
 
 def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:

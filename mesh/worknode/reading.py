@@ -247,8 +247,10 @@ def log(
 ) -> list[tuple[int, NodeKey, Value]]:
     """Return the (timestamp, author, value) records of an append-only field, oldest first."""
     store = replica.store
-    authors = replica.table.authors
     cell = store.cell(node, (ns, name, LOG))
+    if cell is None and not replica.pending.of_node(node):
+        return []
+    authors = replica.table.authors
     dots = cell.dots if isinstance(cell, DotCell) else {}
 
     def sort_key(item: tuple[Dot, tuple[int, Value]]) -> tuple[int, tuple[bytes, int, bytes], int]:

@@ -14,7 +14,7 @@ from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode import finished_tasks
 from mesh.worknode.approval import unmet_gates
-from mesh.worknode.files import file_record
+from mesh.worknode.files import digest_of
 from mesh.worknode.pages import PAGE_RECORDS
 from mesh.worknode.record import has_links, is_evictable, is_finished
 from mesh.worknode.store import Store
@@ -87,8 +87,8 @@ def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
 
 def links_of(store: Store, node: WorknodeId) -> list[tuple[bytes, bytes]]:
     """Return each (field, target) by which an item must still be found once it is evicted."""
-    if (file := file_record(store, node)) is not None:
-        return [(finished_tasks.CONTENT, file.digest)]
+    if (digest := digest_of(store, node)) is not None:
+        return [(finished_tasks.CONTENT, digest)]
     if has_links(store.worknodes[node]) and (row := row_of(store, node)):
         fields = ((finished_tasks.DEPENDS_ON, row.needs), (finished_tasks.BLOCKS, row.blocks))
         return [(by_field, target) for by_field, targets in fields for target in sorted(targets)]
