@@ -298,14 +298,6 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_live=True,
         is_embedded=True,
     ),
-    "lazy_index": Setting(
-        _yes_or_no,
-        False,
-        "For a worker's node: while it is busy, index routine tasks only once a query needs them.",
-        is_up_option=False,
-        is_live=True,
-        is_embedded=True,
-    ),
     "backup_folder": Setting(
         _folder,
         "",
@@ -322,6 +314,8 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_embedded=True,
     ),
 }
+#: Settings of earlier releases, which a home's file may still have. They are left out when read.
+_RETIRED: Final = frozenset({"lazy_index"})
 
 
 def load(home: Path) -> dict[str, Any]:
@@ -369,7 +363,8 @@ def read_file(path: Path) -> dict[str, Any]:
         return {}
     try:
         if path.name != LEGACY_FILE:
-            return tomllib.loads(file_text(path))
+            found = tomllib.loads(file_text(path))
+            return {name: value for name, value in found.items() if name not in _RETIRED}
         found = json.loads(file_text(path))
         return {name: value for name, value in found.items() if name in SETTINGS}
     except (OSError, ValueError, AttributeError, UsageError) as error:

@@ -255,8 +255,9 @@ def _pragma(connection: sqlite3.Connection, name: str) -> object:
 
 
 @cache
-def _require_trigrams() -> None:
-    """Refuse a SQLite that cannot build the query index, before the home is touched."""
+def _require_recent_sqlite() -> None:
+    """Refuse a SQLite that lacks FTS5 or is too old, before the home is touched."""
+    # This tokenizer came with 3.34, the oldest version on which all queries are known to work.
     with closing(sqlite3.connect(":memory:")) as database:
         try:
             database.execute("CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = trigram)")
@@ -268,7 +269,7 @@ def _require_trigrams() -> None:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    _require_trigrams()
+    _require_recent_sqlite()
     # `SqliteStore` serializes access itself, because worker threads come and go.
     connection = sqlite3.connect(
         path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False

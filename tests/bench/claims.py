@@ -18,10 +18,10 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from tests.bench.capacity.nodes import Node, wait_until
+from tests.bench.capacity.nodes import Node
 from tests.bench.commands import run_python
 from tests.bench.measure import Results, Row, percentile
 
@@ -83,13 +83,8 @@ def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
 
 
 def wait_for_first_index(folder: Path) -> None:
-    """Return once the node of `mesh` in *folder* has indexed its backlog, trigrams included."""
-    node = Node(folder / "home")
-    node.run("search", "nosuchword")
-    with closing(
-        sqlite3.connect(f"{(node.home / 'index.db').as_uri()}?mode=ro", uri=True)
-    ) as index:
-        wait_until(lambda: not index.execute("SELECT 1 FROM deferred").fetchall(), "the trigrams")
+    """Return once the node of `mesh` in *folder* has indexed its backlog."""
+    Node(folder / "home").run("search", "nosuchword")
 
 
 @contextmanager

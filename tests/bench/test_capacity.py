@@ -54,7 +54,7 @@ def test_the_node_copies_its_share_of_the_files_of_replayed_python_agents(tmp_pa
 def test_the_cost_of_a_replica_is_measured_for_each_variant(tmp_path):
     aged = aged_home(tmp_path, CURRENT, "kilobyte", 20, recorded=4)
     costs = compare(aged, Load(machines=3, seconds=10, slow=0.4, agents=100), tmp_path)
-    assert len(costs) == 3
+    assert len(costs) == 2
     for cost in costs.values():
         # Four machines, including the node's, complete 67 tasks in that time.
         assert 40 < cost.tasks < 100

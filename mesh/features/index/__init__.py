@@ -6,8 +6,7 @@ Search, listings, reports and metrics therefore read `index.db`, which is derive
 and can be deleted whenever the node is stopped.
 
 `items` extracts the row of an item, and `tables` stores it. `service` queues the items that change,
-and indexes them in the background or before a query. `shelving` decides when routine tasks may
-wait. `checkpoint` determines what has changed while the index was closed. `subtrees` and `text`
-contain the queries, `tallies` keeps sums over the finished tasks of batches, and `check` looks for
-damage.
+and indexes them in the background or before a query. `checkpoint` determines what has changed while
+the index was closed. `subtrees` and `text` contain the queries, `tallies` keeps sums over the
+finished tasks of batches, and `check` looks for damage.
 """

@@ -28,12 +28,12 @@ from mesh.worknode.duplicates import Duplication, duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
-from mesh.worknode.gates import checked_task, gate_cells
+from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, last_part, part_of
 from mesh.worknode.reading import FieldReader, read_fields
-from mesh.worknode.record import CLAIMABLE, is_plain_output
+from mesh.worknode.record import is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
@@ -193,6 +193,7 @@ class ItemReader:
         self._views = Views(replica)
         self._enforcement = Enforcement(replica)
         self._secrets = secrets_of(replica)
+        self._renaming: dict[str, bool] = {}
 
     def read(self, node: WorknodeId) -> Item:
         """Extract the search index row of the item *node*, which may be archived."""
@@ -238,31 +239,6 @@ class ItemReader:
                 self._add_task(item, node, reader, row)
         return item
 
-    def is_routine(self, node: WorknodeId) -> bool:
-        """Whether an item is an output, or a task in one place without deliveries or gates."""
-        store = self._replica.store
-        record = store.worknodes.get(node)
-        if record is None or record.moves or self._replica.pending.of_node(node):
-            return False
-        if is_plain_output(record):
-            return True
-        is_task = kind_of(store, node) in CLAIMABLE
-        return is_task and is_plain(record) and not any(gate_cells(record))
-
-    def read_runs(self, task: WorknodeId) -> Item | None:
-        """Return a row with only what budgets and rates read; None if the item has never run."""
-        if not (runs := self._handlers_runs(task)):
-            return None
-        parent = self._replica.store.parent(task)
-        item = Item(
-            parent=parent, scope=parent, place=b"", kind="", name=ANY_NAME, status=None,
-            choice=None, has_ended=False, is_internal=False, created_hlc=0, changed_hlc=0, text="",
-            title=None,
-        )  # fmt: skip
-        self._add_parts(item, task)
-        item.runs = [self._run(item, task, run, Fate.PENDING) for run in runs]
-        return item
-
     def _handlers_runs(self, task: WorknodeId) -> list[Run]:
         """Return a task's runs, except those that have only passed on the result of a part."""
         store = self._replica.store
@@ -282,13 +258,18 @@ class ItemReader:
 
     def _add_sums(self, item: Item, node: WorknodeId, reader: FieldReader, kind: Kind) -> None:
         names = {key[1] for key in reader.cell_keys()}
-        if _SUMMED.isdisjoint(names) and not any(one.renamed for one in kind.fields):
+        if _SUMMED.isdisjoint(names) and not self._has_renamed_fields(kind):
             return
         fields = self._views.fields(node, reader, kind)
         with suppress(KeyError, TypeError, ValueError):
             item.amount = float(fields["amount"])
         if isinstance(estimate := fields.get("estimate"), int):
             item.estimate = estimate
+
+    def _has_renamed_fields(self, kind: Kind) -> bool:
+        if kind.name not in self._renaming:
+            self._renaming[kind.name] = any(one.renamed for one in kind.fields)
+        return self._renaming[kind.name]
 
     def _add_task(self, item: Item, task: WorknodeId, reader: FieldReader, row: Row) -> None:
         replica = self._replica
@@ -418,7 +399,8 @@ def is_by_agent(replica: Replica, task: WorknodeId, claim: Step) -> bool:
 
 def storable(text: str) -> str:
     """Make *text* safe for SQLite: replace NUL, which ends its strings, and lone surrogates."""
-    return text.replace("\0", "\U0010ffff").encode(errors="backslashreplace").decode()
+    text = text.replace("\0", "\U0010ffff")
+    return text if text.isascii() else text.encode(errors="backslashreplace").decode()
 
 
 def spaced(text: str) -> str:

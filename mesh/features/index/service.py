@@ -8,11 +8,7 @@ be written, the index is kept in memory instead.
 
 A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
 and rates move the items of their period from the history to the queue of changes (`covers`). A node
-that only works on tasks indexes the rest on demand. With `shelving`, routine changes become history
-too.
-
-Trigrams are the most expensive part of an item, and a search can scan a text that lacks them. So a
-busy node defers them, and then adds those of a task once instead of after each change.
+that only works on tasks indexes the rest on demand.
 """
 
 from __future__ import annotations
@@ -46,8 +42,7 @@ from mesh.features.index.items import (
     name_hash,
     tag,
 )
-from mesh.features.index.shelving import CALM_ITEMS, CALM_S, PERIOD_S, Shelving
-from mesh.features.index.tables import RUNS_STORED_BELOW, Facts, Previous, Tables, schema
+from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations import provisional
@@ -59,6 +54,8 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import PROGRESS, Store
 from mesh.worknode.view import kind_of
 
+#: The period of background indexing. A task that changes often within it is indexed only once.
+PERIOD_S: Final = 5.0
 #: How long a pass gives way to calls and peers, before it takes turns with them.
 PATIENCE_S: Final = 1.0
 #: The longest wait for a change. A first query or a discarded file calls for work without one.
@@ -70,17 +67,16 @@ BLOCKING_ITEMS_MAX: Final = 512
 BLOCKING_QUEUED_MAX: Final = 4_096
 #: How often a query that waits for a rebuild tells its caller how much is left.
 PROGRESS_S: Final = 1.0
-#: Worknodes that are indexed between two checks of the clock, and between two commits.
-_STEP: Final = 8
-_SHELVED_STEP: Final = 32
+#: Worknodes that are indexed between two checks of the clock: changes, which are in memory, and
+#: history, which is not. Guesses.
+_STEP: Final = 16
+_HISTORY_STEP: Final = 8
+#: Worknodes that are indexed between two commits.
 _COMMIT_EVERY: Final = 512
 #: Ids that are queued between two checks of the clock.
 _QUEUED_AT_ONCE: Final = 1_024
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
-#: The most texts whose trigrams are deferred. It exceeds the tasks and logs that 10,000 agents
-#: write while a task runs, and a search scans them in about 0.2 s. A calm node adds the rest.
-DEFERRED_MAX: Final = 30_000
 _FIRST_SEQ: Final = -(2**62)
 #: Queued items with their positions.
 _Due = Sequence[tuple[int, WorknodeId]]
@@ -110,8 +106,9 @@ class Index:
         self.is_cover_pending = False
         #: Whether the background service indexes the history of a rebuild.
         self.wants_history = False
-        self.shelving = Shelving()
         self._checked_n = 0
+        #: The position in the queue up to which `covers` has indexed all changes.
+        self._covered_seq = -1
         #: How many items were indexed since the node started.
         self.written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
@@ -229,14 +226,6 @@ class Index:
     def note_query(self) -> None:
         """Have the background service complete the index, since a caller needs all of it."""
         self.wants_history = True
-        self.shelving.note_query(self._now_s())
-
-    @property
-    def is_shelving(self) -> bool:
-        return self.shelving.is_on(self._now_s())
-
-    def _now_s(self) -> float:
-        return self.node.now().mono_ms / 1_000
 
     def _open_quickly(self) -> bool:
         """Open the index and fill its queue, without yielding. Return False if much is left."""
@@ -271,13 +260,19 @@ class Index:
         return False
 
     def _index_quickly(self) -> bool:
-        self._enqueue_volatile()
+        replica = self.node.replica
+        replica.store.tree  # noqa: B018 - reading it applies queued moves
+        is_quiet = not (self._changed or self._overlaid or replica.pending)
+        position = self._open_tables().last_seq, replica.table.last
+        if is_quiet and position == (self._covered_seq, self._checked_n):
+            return True
+        last_seq = self._enqueue_volatile()
         query = "SELECT seq, id FROM due WHERE seq > 0 ORDER BY seq LIMIT ?"
         due = self.rows(query, BLOCKING_ITEMS_MAX + 1)
         if len(due) > BLOCKING_ITEMS_MAX:
             return False
-        if due:
-            self._index(self._shelve_routine(due) if self.is_shelving else due)
+        self._index(due)
+        self._covered_seq = last_seq
         return True
 
     async def complete_cover(self) -> None:
@@ -300,9 +295,9 @@ class Index:
         records = self.node.replica.store.worknodes
         evicted = records.finished.changed_since(pack(max(0, since_ms), 0))
         recent = chain(evicted, records.resident())
-        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0 AND seq > ?"
+        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0"
         while nodes := list(islice(recent, _QUEUED_AT_ONCE)):
-            lacking = [node for node in nodes if self.rows(query, node, RUNS_STORED_BELOW)]
+            lacking = [node for node in nodes if self.rows(query, node)]
             self._open_tables().enqueue(lacking)
             yield len(nodes)
 
@@ -316,7 +311,7 @@ class Index:
 
         Args:
             slices: Decides when to yield to the event loop.
-            history: Whether to wait for the tasks of a long rebuild, and for the shelved ones.
+            history: Whether to wait for the tasks of a long rebuild.
             if_short: Whether to give up, and return False, if the queue is long.
             rounds: The most passes to make, since items can change during a pass.
         """
@@ -328,11 +323,8 @@ class Index:
                 with self._guarded():
                     self._commit()
                 return False
-            if not history and self.is_shelving:
-                await self._drain(slices, progress, 0, last_seq, shelves=True)
-            else:
-                first_seq = _FIRST_SEQ if history or is_short else 0
-                await self._drain(slices, progress, first_seq, last_seq)
+            first_seq = _FIRST_SEQ if history or is_short else 0
+            await self._drain(slices, progress, first_seq, last_seq)
             if not self._changed and self._open_tables().last_seq == last_seq:
                 break
         return True
@@ -374,7 +366,6 @@ class Index:
         return tables.last_seq
 
     def _enqueue_changed(self) -> None:
-        self.shelving.note_changes(len(self._changed), self._now_s())
         self._open_tables().enqueue(self._changed)
         self._changed.clear()
 
@@ -383,18 +374,12 @@ class Index:
         self._changed.update(node for (node,) in self.rows(query, *values))
 
     async def _drain(
-        self,
-        slices: TimeSlices,
-        progress: _Progress,
-        after_seq: int,
-        last_seq: int,
-        *,
-        shelves: bool = False,
+        self, slices: TimeSlices, progress: _Progress, after_seq: int, last_seq: int
     ) -> None:
         tables = self._open_tables()
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
         # Changes come before history.
-        for bounds in ((0, last_seq), (after_seq, 0)):
+        for bounds, step in (((0, last_seq), _STEP), ((after_seq, 0), _HISTORY_STEP)):
             while self.rows(query, *bounds, 1):
                 progress.report_if_due()
                 await slices.next()
@@ -404,8 +389,7 @@ class Index:
                 await self._resume(tables)
                 if not self.read_lock.locked():
                     with self._guarded():
-                        due = self.rows(query, *bounds, _SHELVED_STEP if shelves else _STEP)
-                        self._index(self._shelve_routine(due) if shelves else due)
+                        self._index(self.rows(query, *bounds, step))
         with self._guarded():
             self._commit()
 
@@ -415,27 +399,15 @@ class Index:
         if self._tables is not tables or self._is_outdated():
             raise IndexReset("the search index is being rebuilt", hint="try again")
 
-    def _shelve_routine(self, due: _Due) -> _Due:
-        """Shelve the routine items, and return the others. Budgets and rates get their runs."""
-        tables = self._open_tables()
-        reader = ItemReader(self.node.replica)
-        routine = {seq: node for seq, node in due if reader.is_routine(node)}
-        has_runs = self._covered_ms < inf
-        tables.begin()
-        for node in routine.values() if has_runs else ():
-            if (item := reader.read_runs(node)) is not None:
-                previous = tables.write_runs(node, item)
-                for observer in self.observers:
-                    observer(node, item, previous)
-        tables.shelve(routine, has_runs=has_runs)
-        return [(seq, node) for seq, node in due if seq not in routine]
-
     def _index(self, due: _Due) -> None:
+        """Index consecutive items of the queue."""
+        if not due:
+            return
         replica = self.node.replica
         tables = self._open_tables()
         reader = ItemReader(replica)
         tables.begin()
-        for seq, node in due:
+        for _, node in due:
             if node in replica.store.worknodes or node == replica.store.root:
                 item = reader.read(node)
                 previous = tables.write(node, item)
@@ -444,30 +416,13 @@ class Index:
                     observer(node, item, previous)
             if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
                 self._overlaid.add(node)
-            tables.database.execute("DELETE FROM due WHERE seq = ?", (seq,))
-            self.written += 1
-            if self.written % _COMMIT_EVERY == 0:
-                self._commit()
-                tables.begin()
-            if self.written % REPORT_EVERY == 0 and not self._queue_is_short():
-                left = self.queue_length()
-                self.node.log(Log("info", "index.building", (("left", left),)))
-        # Without the service, no later pass would add them. What an earlier run of the node has
-        # left is worked off in step with the writes, so that no command waits for all of it.
-        excess = tables.deferred - (DEFERRED_MAX if self.is_followed else 0)
-        if excess > 0:
-            tables.add_trigrams(min(excess, 2 * len(due)))
-
-    async def add_trigrams(self, slices: TimeSlices, until_s: float) -> None:
-        """Add deferred trigrams until none are left, or until the time *until_s*."""
-        tables = self._open_tables()
-        while tables.deferred and trio.current_time() < until_s:
-            await slices.next()
-            await self._resume(tables)
-            with self._guarded():
-                tables.add_trigrams(_STEP)
-        with self._guarded():
+        tables.dequeue(due[0][0], due[-1][0])
+        before = self.written
+        self.written += len(due)
+        if before // _COMMIT_EVERY != self.written // _COMMIT_EVERY:
             self._commit()
+        if before // REPORT_EVERY != self.written // REPORT_EVERY and not self._queue_is_short():
+            self.node.log(Log("info", "index.building", (("left", self.queue_length()),)))
 
     def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
@@ -521,6 +476,7 @@ class Index:
             replica.store.finder = self
         self._basis = global_digest(replica)
         self._checked_n = 0
+        self._covered_seq = -1
         self._overlaid.clear()
         self.generation += 1
         self._covered_ms = inf
@@ -633,13 +589,8 @@ class Index:
 
     @property
     def has_history(self) -> bool:
-        """Whether items of a rebuild, or shelved ones, are left to index."""
+        """Whether items of a rebuild are left to index."""
         return bool(self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"))
-
-    @property
-    def has_deferred(self) -> bool:
-        """Whether there are texts that lack their trigrams."""
-        return self._tables is not None and self._tables.deferred > 0
 
     @property
     def exists(self) -> bool:
@@ -707,7 +658,7 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
     """
     Bring *node*'s search index up to date, and return it. Cost: O(changes since last use).
 
-    If *history* is false, the index may still lack tasks during a long rebuild, and shelved ones.
+    If *history* is false, the index may still lack tasks during a long rebuild.
     """
     index = index_of(node)
     if history:
@@ -754,9 +705,7 @@ async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) 
     return await refresh(rounds=_ROUNDS_MAX)
 
 
-async def keep_indexed(
-    node: Node, *, only_if_used: bool = False, may_shelve: Callable[[], bool] = lambda: False
-) -> None:
+async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     """
     Index changes in the background until cancelled, so that queries need not wait.
 
@@ -766,11 +715,8 @@ async def keep_indexed(
     index = index_of(node)
     index.is_maintained = not only_if_used
     index.is_followed = True
-    written = index.written
-    calm_s = -inf
 
     async def step() -> float | None:
-        nonlocal written, calm_s
         began_s = trio.current_time()
         is_member = node.replica.entry_store.ledger.is_member(node.node_key)
         if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
@@ -780,22 +726,14 @@ async def keep_indexed(
                 index.purge()
             elif index.exists or not only_if_used:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
-                index.shelving.is_allowed = may_shelve()
                 # Index the changes first, since they keep coming. The history can wait.
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
-                if index.is_shelving:
-                    return PERIOD_S
                 if index.wants_history and index.has_history:
                     with trio.move_on_after(PERIOD_S):
                         await index.refresh(slices(), rounds=1)
-                if index.written - written > CALM_ITEMS:
-                    calm_s = trio.current_time() + CALM_S
-                written = index.written
-                if index.has_deferred and trio.current_time() >= calm_s:
-                    await index.add_trigrams(slices(), until_s=began_s + PERIOD_S)
             took_s = trio.current_time() - began_s
             # A full pause after a long pass would make the next one longer still.
-            if took_s > PATIENCE_S or index.has_deferred:
+            if took_s > PATIENCE_S:
                 return max(0.0, PERIOD_S - took_s)
             return None
         return PERIOD_S

@@ -18,12 +18,6 @@ from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
 MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
 #: Sessions whose keys are cached: the active ones of a large mesh.
 _ACTORS_CACHED: Final = 16_384
-#: The queue has four ranges of positions. Changes are positive, and the history of a rebuild is
-#: negative. A shelved change is moved down by `_SHELF`, or by `_SHELF_WITH_RUNS` if the table
-#: `spent` already has its runs. Only that last range lies below `RUNS_STORED_BELOW`.
-_SHELF: Final = 2**50
-_SHELF_WITH_RUNS: Final = 2**52
-RUNS_STORED_BELOW: Final = -(2**51)
 
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
@@ -64,10 +58,6 @@ _TABLES: Final = f"""
     CREATE INDEX item_address ON item (address) WHERE address IS NOT NULL;
     CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
-    CREATE TABLE deferred (  -- the texts for which `trigrams` is not up to date
-        key INTEGER PRIMARY KEY,
-        old TEXT  -- what `trigrams` has instead, and needs in order to delete it
-    );
     CREATE TABLE spent (  -- the runs that count against budgets
         at_ms INTEGER, item INTEGER, number INTEGER, tokens INTEGER, cost INTEGER, unpriced INTEGER,
         estimated INTEGER,
@@ -76,14 +66,10 @@ _TABLES: Final = f"""
     CREATE TABLE actor (
         key INTEGER PRIMARY KEY, author BLOB, session BLOB, UNIQUE (author, session)
     );
-    CREATE TABLE due (seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE);
+    CREATE TABLE due (  -- changes have positive positions, the history of a rebuild negative ones
+        seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE
+    );
     CREATE TABLE checkpoint (key INTEGER PRIMARY KEY, data BLOB NOT NULL)
-"""
-# The text is already folded. Positions are not stored, because every match is verified.
-_TRIGRAMS: Final = """
-    CREATE VIRTUAL TABLE trigrams USING fts5(
-        text, content = '', detail = none, columnsize = 0, tokenize = 'trigram case_sensitive 1'
-    )
 """
 _WORDS: Final = """
     CREATE VIRTUAL TABLE words USING fts5(
@@ -95,7 +81,7 @@ _WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 25)})"
 
 def schema() -> list[str]:
     """Return the SQL that creates the index."""
-    return [_TABLES, _TRIGRAMS, _WORDS]
+    return [_TABLES, _WORDS]
 
 
 class Facts(NamedTuple):
@@ -185,14 +171,7 @@ class Tables:
         self.database = database
         self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
         #: The highest position in the queue so far.
-        self.last_seq = max(map(self._last_of_range, (0, _SHELF, _SHELF_WITH_RUNS)))
-        #: The number of texts whose trigrams are deferred.
-        self.deferred: int = database.execute("SELECT count(*) FROM deferred").fetchone()[0]
-
-    def _last_of_range(self, offset: int) -> int:
-        query = "SELECT coalesce(max(seq) + ?, 0) FROM due WHERE seq > ? AND seq < ?"
-        values = (offset, -offset, _SHELF // 2 - offset)
-        return int(self.database.execute(query, values).fetchone()[0])
+        self.last_seq: int = database.execute("SELECT max(0, max(seq)) FROM due").fetchone()[0] or 0
 
     def begin(self) -> None:
         """Start a transaction unless one is open."""
@@ -209,6 +188,10 @@ class Tables:
             self.database.executemany("DELETE FROM due WHERE id = ? AND seq < 0", ids)
             self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
+    def dequeue(self, first_seq: int, last_seq: int) -> None:
+        """Remove the items from one position of the queue to another, inclusive."""
+        self.database.execute("DELETE FROM due WHERE seq BETWEEN ? AND ?", (first_seq, last_seq))
+
     def enqueue_history(self, rows: Iterable[tuple[int, bytes]]) -> None:
         """
         Queue (position, id) *rows* for low-priority indexing during a full rebuild.
@@ -219,29 +202,10 @@ class Tables:
         self.begin()
         self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
-    def shelve(self, seqs: Iterable[int], *, has_runs: bool) -> None:
-        """Move changes to the history. *has_runs* says that `write_runs` has stored their runs."""
-        offset = _SHELF_WITH_RUNS if has_runs else _SHELF
-        rows = [(seq - offset, seq) for seq in seqs]
-        self.database.executemany("UPDATE due SET seq = ? WHERE seq = ?", rows)
-
     def _previous(self, node: WorknodeId) -> Previous | None:
         query = "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?"
         row = self.database.execute(query, (node,)).fetchone()
         return row and Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
-
-    def write_runs(self, node: WorknodeId, item: Item) -> Previous | None:
-        """Store only the runs of a task that stays queued. A new row gets its kind in `write`."""
-        execute = self.database.execute
-        columns = self._columns(item)
-        if (previous := self._previous(node)) is None:
-            key = execute(_WRITE, (None, node, *columns)).lastrowid
-            assert key is not None
-        else:
-            key = previous.key
-            execute("UPDATE item SET facts = ? WHERE key = ?", (columns[-1], key))
-        self._write_spent(key, previous.spent if previous else [], spent_by(item.runs))
-        return previous
 
     def write(self, node: WorknodeId, item: Item) -> Previous | None:
         """Store the index row *item* under the id *node*; return the replaced row, if any."""
@@ -309,33 +273,8 @@ class Tables:
     def _write_text(self, key: int, item: Item) -> None:
         execute = self.database.execute
         old = execute("SELECT text, title FROM text WHERE key = ?", (key,)).fetchone()
-        if old == (item.text, item.title):
-            return
-        execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
-        # A text that is deferred already keeps its row, since `trigrams` has not changed.
-        defer = "INSERT OR IGNORE INTO deferred VALUES (?, ?)"
-        self.deferred += execute(defer, (key, old and old[0])).rowcount
-
-    def add_trigrams(self, most: int) -> None:
-        """
-        Bring `trigrams` up to date for up to *most* deferred texts, those of the oldest items.
-
-        FTS5 writes a segment whenever a key is not above the last, which costs seven times as much
-        as adding a text of 2 kB in order.
-        """
-        execute = self.database.execute
-        query = (
-            "SELECT key, old, text FROM deferred LEFT JOIN text USING (key) ORDER BY key LIMIT ?"
-        )
-        self.begin()
-        rows = execute(query, (most,)).fetchall()
-        for key, old, text in rows:
-            if old is not None:
-                delete = "INSERT INTO trigrams (trigrams, rowid, text) VALUES ('delete', ?, ?)"
-                execute(delete, (key, old))
-            execute("INSERT INTO trigrams (rowid, text) VALUES (?, ?)", (key, text))
-            execute("DELETE FROM deferred WHERE key = ?", (key,))
-        self.deferred = self.deferred - most if len(rows) == most else 0
+        if old != (item.text, item.title):
+            execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
 
     def _add_actor(self, actor: Actor) -> int:
         execute = self.database.execute

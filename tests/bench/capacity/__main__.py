@@ -55,7 +55,6 @@ def main(arguments: Sequence[str]) -> None:
     add("--near", nargs="+", type=int, default=[4], metavar="N", help="first N of each search")
     add("--search", type=float, default=math.inf, metavar="SECONDS", help="limit of each search")
     add("--hold", type=float, default=120.0, metavar="SECONDS", help="time of the last step")
-    add("--lazy", action="store_true", help="set lazy_index, and do not judge the index")
     add("--plot", type=Path, metavar="FILE", help="write an SVG plot")
     options, results, load = parser.parse_args(arguments), {}, os.getloadavg()[0]
     for (mode, version), near in zip(product(options.modes, options.versions), cycle(options.near)):
@@ -66,7 +65,6 @@ def main(arguments: Sequence[str]) -> None:
             times = {"hold_s": options.hold, "search_s": options.search}
             jobs = MODES[mode].local_jobs
             plan = Plan(options.seconds, options.machines, jobs, near, on_step=on_step, **times)
-            plan.is_lazy = options.lazy and version == CURRENT
             results[name] = run_trial(aged, Path(folder), plan)
         print(report.tables({name: results[name]}), file=sys.stderr)
     print(f"{machine()}. Load average before the run: {load:.1f}.\n\n{report.tables(results)}")

@@ -33,7 +33,6 @@ from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
 from tests.released.release import release_environment
 
 CURRENT: Final = "current"
-_LAZY: Final = "lazy_index = true\n"
 _WAIT_S_MAX: Final = 1_200
 #: A process that uses less of a core than this is idle.
 _IDLE_SHARE: Final = 0.05
@@ -93,10 +92,6 @@ def environment(version: str) -> dict[str, str]:
     return found | ENVIRONMENT | release | {"PYTHONPATH": os.pathsep.join(paths)}
 
 
-def set_lazy_index(home: Path) -> None:
-    (home / "config.toml").write_text(_LAZY)
-
-
 def wait_until(condition: Callable[[], object], what: str, pause_s: float = 0.2) -> None:
     """Wait as long as a large benchmark may need, at a steady pace."""
     waiting.wait_until(condition, what, within_s=_WAIT_S_MAX, pause_s=pause_s)
@@ -114,11 +109,6 @@ class Node:
         self.home, self.version, self._environment = home, version, environment(version)
         self._command = [sys.executable, *program, "--home", str(home)]
         self._asking = threading.Lock()
-
-    @property
-    def is_lazy(self) -> bool:
-        config = self.home / "config.toml"
-        return config.exists() and _LAZY in config.read_text()
 
     def run(self, *words: str) -> Any:
         """Run a command, and return its JSON data."""
@@ -178,8 +168,7 @@ class Node:
 
     def wait_until_idle(self) -> None:
         """Wait until the search index is up to date, and other background work has ended."""
-        if not self.is_lazy:
-            self.ask("search", text="nosuchword")
+        self.ask("search", text="nosuchword")
 
         def is_idle() -> bool:
             before_s = cpu_s(self.pid)

@@ -20,7 +20,7 @@ from attrs import define, evolve, field
 from mesh.api.socket.server import LOAD_S
 from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.history import AgedHome
-from tests.bench.capacity.nodes import CURRENT, Node, Project, set_lazy_index, wait_until
+from tests.bench.capacity.nodes import CURRENT, Node, Project, wait_until
 from tests.bench.capacity.peers import Peers
 from tests.bench.capacity.workload import LAG_S_MAX, LOCAL_AGENTS, TASK_S, Result, Trial
 from tests.bench.measure import cpu_s, percentile, rss_bytes
@@ -131,9 +131,7 @@ def _indexed_tasks(node: Node) -> int:
 
 
 def _catch_up(node: Node) -> int:
-    """Bring the index up to date, and return how many tasks it lacked. A lazy one is left alone."""
-    if node.is_lazy:
-        return 0
+    """Bring the index up to date, and return how many tasks it lacked."""
     before = _indexed_tasks(node)
     node.ask("search", text="nosuchword")
     return _indexed_tasks(node) - before
@@ -198,7 +196,6 @@ class Plan:
         machines: The sizes of the steps. Without any, a search starts at *near*.
         jobs: The node's own agents.
         hold_s: For how long the greatest size that was served is run again; 0 for not at all.
-        is_lazy: Whether the node has the setting `lazy_index`, so that its index may fall behind.
         search_s: No step of a search begins after this time, once a size has been served.
     """
 
@@ -207,7 +204,6 @@ class Plan:
     jobs: int = LOCAL_AGENTS
     near: int = 4
     hold_s: float = 0.0
-    is_lazy: bool = False
     search_s: float = math.inf
     on_step: Callable[[Result], object] = lambda _: None
 
@@ -246,8 +242,6 @@ async def _steps(
 def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
     """Run the steps on a copy of the home in *folder*. Each step adds to the node's history."""
     node = Node(shutil.copytree(aged.path, folder / "home"), aged.version)
-    if plan.is_lazy:
-        set_lazy_index(node.home)
     with node.running():
         node.wait_until_idle()
         with _LocalAgents.working(node, aged.mode, plan.jobs) as local:

@@ -6,7 +6,7 @@ daemon on a clock that follows its own CPU time, and they take turns on the proc
 machine may be busy. The time includes the last snapshot, and leaves out what an idle node uses
 after the load. Deferred work has two columns of its own: a first search, and the following minute.
 
-This version runs with its defaults, with `lazy_index`, and with that on each `--python`.
+This version also runs on each `--python`.
 
 With `--slow 1`, the lag shows whether a node keeps up on a core like this one. The ratio then means
 less, because a saturated node batches more and leaves work undone.
@@ -32,7 +32,7 @@ from attrs import evolve
 
 from tests.bench.capacity.history import AgedHome
 from tests.bench.capacity.homes import aged_home
-from tests.bench.capacity.nodes import CURRENT, MODES, environment, set_lazy_index
+from tests.bench.capacity.nodes import CURRENT, MODES, environment
 from tests.bench.capacity.report import markdown
 from tests.bench.measure import machine
 from tests.bench.replica_cost.node import Cost, Load
@@ -48,11 +48,10 @@ _HEADER: Final = (
 
 class Variant(NamedTuple):
     version: str = CURRENT
-    is_lazy: bool = False
     python: str = sys.executable
 
 
-VARIANTS: Final = {LATEST: Variant(LATEST), CURRENT: Variant(), "lazy": Variant(is_lazy=True)}
+VARIANTS: Final = {LATEST: Variant(LATEST), CURRENT: Variant()}
 
 
 def compare(
@@ -63,8 +62,6 @@ def compare(
     with ExitStack() as stack:
         for number, (name, variant) in enumerate(variants.items()):
             home = evolve(aged, path=shutil.copytree(aged.path, folder / f"home-{number}"))
-            if variant.is_lazy:
-                set_lazy_index(home.path)
             own_load = load._replace(has_bursts=variant.version == CURRENT)
             (job := folder / f"{number}.pickle").write_bytes(pickle.dumps((home, own_load)))
             command = [variant.python, "-m", "tests.bench.replica_cost.clock", str(job)]
@@ -115,7 +112,7 @@ def main(arguments: Sequence[str]) -> None:
     options, rows = parser.parse_args(arguments), []
     load = Load(options.machines, options.seconds, options.slow, options.agents)
     load = load._replace(is_profiled=options.profile)
-    variants = VARIANTS | {path: Variant(is_lazy=True, python=path) for path in options.python}
+    variants = VARIANTS | {path: Variant(python=path) for path in options.python}
     for mode in options.modes:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
             aged = aged_home(options.keep or Path(folder), CURRENT, mode, _AGED_TASKS)

@@ -129,7 +129,6 @@ async def _measure(clock: CpuClock, aged: AgedHome, load: Load, port: int) -> Co
         project = (await _ask(home, "create", title="Local", kind="project"))["id"]
         await trio.sleep(max(LOAD_S, _SETTLE_S))
         idle_share = await _cpu_s(clock, trio.sleep, _IDLE_S) / _IDLE_S
-        # A report would be a query, after which a lazy index is no longer lazy.
         before, copies = peers.tasks_due, len(peers.served)
         gc.collect()
         gc.freeze()

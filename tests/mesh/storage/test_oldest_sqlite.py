@@ -29,7 +29,7 @@ def test_an_older_sqlite_is_refused_before_the_home_is_touched(monkeypatch, tmp_
             return super().execute(statement.replace("trigram", "unknown"))
 
     monkeypatch.setattr(sqlite3, "connect", lambda path, **_: Old(path))
-    schema._require_trigrams.cache_clear()
+    schema._require_recent_sqlite.cache_clear()
     with pytest.raises(Precondition, match="no such tokenizer"):
         schema._connect(tmp_path / "mesh.db")
     assert list(tmp_path.iterdir()) == []

@@ -13,7 +13,7 @@ import pytest
 from capability.ids import WorknodeId
 from mesh.core.errors import MeshError
 from mesh.features.agents.usage import counted_runs, runs_of, total_usage
-from mesh.features.index import subtrees, text
+from mesh.features.index import subtrees
 from mesh.features.index.items import searchable_texts
 from mesh.features.policy.spending import spending_on
 from mesh.operations.token_scope import is_within
@@ -140,8 +140,7 @@ def resolved(member: Member, path: str) -> object:
 async def test_queries_match_a_scan_of_the_store(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (subtrees, text):
-        monkeypatch.setattr(module, "PAGE_ROWS", 7)
+    monkeypatch.setattr(subtrees, "PAGE_ROWS", 7)
     monkeypatch.setattr("mesh.features.monitoring.stats.ps", AsyncMock(return_value=[]))
     monkeypatch.setattr("mesh.worknode.finished_tasks.PAGE_TASKS", 1)
     disable_backoff(monkeypatch)

@@ -178,17 +178,14 @@ async def test_queries_and_writes_run_concurrently(
             nursery.start_soon(write_and_read, mesh.anna, name)
 
 
-@pytest.mark.parametrize("table", ["words", "trigrams"])
-async def test_the_check_finds_damage_that_only_loses_matches(tmp_path: Path, table: str) -> None:
+async def test_the_check_finds_damage_that_only_loses_matches(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         await mesh.anna.do("remember", text="zebra")
         assert await titles(mesh.anna, "zebra") == {"zebra"}
         assert await mesh.anna.do("index_check") == {"damage": None}
         await mesh.close("anna")
         with closing(sqlite3.connect(tmp_path / "anna" / NAME)) as database, database:
-            database.execute(
-                f"UPDATE {table}_data SET block = zeroblob(length(block)) WHERE id > 10"
-            )
+            database.execute("UPDATE words_data SET block = zeroblob(length(block)) WHERE id > 10")
         anna = await mesh.open("anna")
         assert (await anna.do("index_check"))["damage"]
         assert await titles(anna, "zebra") == {"zebra"}
