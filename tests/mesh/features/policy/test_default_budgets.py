@@ -1,12 +1,13 @@
 """A budget that is set without further options holds, and only its removal's rights loosen it."""
 
 import pytest
+from attrs import evolve
 
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.operations.tokens import PAGE_PREFIX
-from tests.mesh.features.members import mesh_of
+from mesh.operations.token_scope import tokens_of
+from tests.mesh.features.members import Member, browser_secret, mesh_of
 from tests.mesh.features.policy.spending import run
 
 COMMAND = job_session(1, Process(1, "0"))
@@ -49,7 +50,9 @@ async def test_making_a_budget_ordinary_needs_what_removing_it_needs(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         await anna.do("budget_set", node="/", cost=1)
-        browser = await anna.with_token(name=f"{PAGE_PREFIX}1", may=["work"])
+        secret = browser_secret(anna.node, "browser")
+        token = tokens_of(anna.node).find(secret, anna.node.now().wall_ms)
+        browser = Member(evolve(anna.context, token=token))
         await browser.do("budget_set", node="/", cost=2)
 
         for member, session in ((browser, ""), (anna, COMMAND)):
