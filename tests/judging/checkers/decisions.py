@@ -14,7 +14,7 @@ from tests.judging.programs import is_in_map, root_of
 
 #: The decisions that keep a task from starting, each with those that lift it.
 LIFTS = {
-    "cancel": ("reopen", "rewind", "reject", "unarchive"),
+    "cancel": ("reopen", "rewind", "fresh", "reject", "unarchive"),
     "archive": ("reopen", "reject", "unarchive"),
     "pause": ("resume", "reopen", "rewind", "cancel"),
     "brake": ("resume", "reopen", "rewind", "cancel"),
@@ -126,7 +126,7 @@ def outcomes(history: History) -> Findings:
 
 def _is_brought_back(history: History, key: str) -> bool:
     """Whether each cancellation or archival was lifted by a person who had seen it."""
-    lift_of = {"cancel": ("reopen", "rewind"), "archive": ("unarchive",)}
+    lift_of = {"cancel": ("reopen", "rewind", "fresh"), "archive": ("unarchive",)}
     ends = history.decisions(key, *lift_of)
     return bool(ends) and all(
         any(history.must_know(lift, end) for lift in history.decisions(key, *lift_of[end["what"]]))
