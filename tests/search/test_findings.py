@@ -139,6 +139,18 @@ def test_a_host_whose_clock_is_behind_takes_over_no_task_whose_steps_it_has_park
 
 
 @pytest.mark.full
+def test_a_run_stops_if_its_task_was_pruned_while_its_host_was_cut_off():
+    program = [["sleep", 2], ["step", 40], ["step", 0]]
+    found = scenario(program, [(2, "cancel", "a"), (20, "prune", "a")], Regions={"T0": "us"})
+    found["events"] = [event_of(1, "silence", "b"), *found["events"], event_of(30, "heal", "b")]
+    found["events"].append(event_of(60, "heal", "b"))
+    outcome = play(found | {"hosts": {"a": "eu", "b": "us", "c": "eu"}})
+    assert outcome.violations == []
+    assert outcome.history["pruned"][0]["items"]
+    assert [effect["step"] for effect in outcome.history["effect"]] == ["step1"]
+
+
+@pytest.mark.full
 def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
     child = [["step", 0], ["step", 0], ["sleep", 2], ["step", 0]]
     features = {"Budget": {"calls": 8, "calls_per_task": None}}

@@ -18,7 +18,7 @@ from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.steps import Steps
-from mesh.core.errors import MeshError
+from mesh.core.errors import MeshError, Pruned
 from mesh.core.step_keys import CHILD_KEY
 
 
@@ -77,9 +77,14 @@ class Maps:
 
     async def _outcomes(self, scope: Scope, children: Children) -> list[Outcome]:
         under = children.under if isinstance(children.under, str) else await children.under()
-        async with self._waiting(scope, under):
-            batch = self._batch(scope, children, under)
-            outcomes = [done async for done in Map(batch, children.inputs)]
+        try:
+            async with self._waiting(scope, under):
+                batch = self._batch(scope, children, under)
+                outcomes = [done async for done in Map(batch, children.inputs)]
+        except Pruned:
+            # Another machine may have finished the task while this one was cut off.
+            await self._run.check_for_stop()
+            raise
         if any(done.stage == "cancelled" for done in outcomes):
             # The task may be cancelled too, and its children may report that first.
             await self._run.check_for_stop()
