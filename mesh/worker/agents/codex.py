@@ -6,7 +6,7 @@ import json
 import os
 import re
 from base64 import urlsafe_b64decode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import lru_cache
@@ -21,6 +21,8 @@ from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.requests import LINE_BYTES_MAX, Request
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+from mesh.worker.clock import Clock
+from mesh.worker.sandbox.errands import run_errand
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
 #: "Try again at May 18th, 2033 3:33 AM", in local time; the date is left out if it is today.
@@ -30,6 +32,15 @@ _RESET: Final = re.compile(
 #: Unlike "Reconnecting... 1/5", this is repeated without a limit.
 _RECONNECTING: Final = re.compile(r"Reconnecting\W+(?![\W\d])")
 _ROLLOUTS_MAX: Final = 16_384
+#: Parts the length of a window from the family of a model's own limit, in an allowance's name.
+_FAMILY_MARK: Final = ", "
+_APP_SERVER: Final = ("codex", "app-server")
+_INITIALIZE: Final = (
+    b'{"id":1,"method":"initialize","params":{"clientInfo":{"name":"mesh","version":"1"}}}\n'
+    b'{"method":"initialized"}\n'
+)
+#: How long the app server may take to name the limits. A guess; it usually takes a second.
+_LIMITS_S_MAX: Final = 30.0
 _SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-sandbox")
 
 
@@ -190,7 +201,7 @@ def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
     if not isinstance(limits, dict):
         return ()
     family = limits.get("limit_name") or limits.get("limit_id")
-    suffix = "" if limits.get("limit_id") in (None, "codex") else f", {family}"
+    suffix = "" if limits.get("limit_id") in (None, "codex") else f"{_FAMILY_MARK}{family}"
     reported_s = 0.0
     with suppress(ValueError, OverflowError, OSError):
         reported_s = datetime.fromisoformat(str(line.get("timestamp"))).timestamp()
@@ -204,6 +215,40 @@ def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
         for slot in ("primary", "secondary")
         if (used := number(limits, slot, "used_percent")) is not None
     )
+
+
+def _missing_allowances(reported: Sequence[Allowance], clock: Clock) -> list[Allowance]:
+    """
+    Ask for the general limit if a model's own has been *reported*.
+
+    Of a response with both, Codex 0.177.3 records only the model's own.
+    """
+    if not any(_FAMILY_MARK in it.name for it in reported):
+        return []
+    question = _INITIALIZE + b'{"id":"limits","method":"account/rateLimits/read"}\n'
+    try:
+        output = run_errand(
+            _APP_SERVER,
+            stdin=question,
+            answer=b'"id":"limits"',
+            clock=clock,
+            seconds_max=_LIMITS_S_MAX,
+        )
+    except OSError:
+        return []
+    for line in output.splitlines():
+        match parse_document(line):
+            case {"id": "limits", "result": {"rateLimits": dict(limits)}}:
+                return [
+                    Allowance(
+                        _window_name(count(limits, slot, "windowDurationMins")) or slot,
+                        used,
+                        number(limits, slot, "resetsAt") or None,
+                    )
+                    for slot in ("primary", "secondary")
+                    if (used := number(limits, slot, "usedPercent")) is not None
+                ]
+    return []
 
 
 def _window_name(minutes: int) -> str | None:
@@ -268,9 +313,7 @@ def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
 
 #: Reading the account makes its server renew an expiring token.
 _READ_ACCOUNT: Final = (
-    b'{"id":1,"method":"initialize","params":{"clientInfo":{"name":"mesh","version":"1"}}}\n'
-    b'{"method":"initialized"}\n'
-    b'{"id":"account","method":"account/read","params":{"refreshToken":false}}\n'
+    _INITIALIZE + b'{"id":"account","method":"account/read","params":{"refreshToken":false}}\n'
 )
 _LOGIN: Final = Login(
     ("api.openai.com", "auth.openai.com", "chatgpt.com"),
@@ -278,7 +321,7 @@ _LOGIN: Final = Login(
     Credentials(
         ".codex/auth.json",
         _lent,
-        Renewal(("codex", "app-server"), _expiry_s, _READ_ACCOUNT, answer=b'"id":"account"'),
+        Renewal(_APP_SERVER, _expiry_s, _READ_ACCOUNT, answer=b'"id":"account"'),
     ),
     below(".codex", "config.toml hooks.json AGENTS.md prompts rules"),
     (".codex", "CODEX_HOME"),
@@ -291,6 +334,7 @@ PROFILE: Final = Profile(
     _argv,
     _read_event,
     resume=lambda session: ["resume", session, "-"],
+    missing_allowances=_missing_allowances,
     login=_LOGIN,
     conversation=Conversation(
         ".codex/sessions",

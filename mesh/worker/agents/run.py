@@ -300,11 +300,14 @@ class AgentRun:
             self.reserve.note(self.profile, allowances, self.session.clock.wall())
 
     def _note_limits(self, report: Report) -> None:
-        """Tell the reserve of a usage limit, and the user if the agent reports no allowance."""
+        """Tell the reserve of the limits, and the user if the agent reports no allowance."""
         if self.reserve is None or self.session is None:
             return
         if report.fault is Fault.QUOTA:
             self.reserve.note_limit(self.profile, self.session.clock.wall())
+        ask = self.profile.missing_allowances
+        if self.reserve.percent and ask and (missing := ask(self._allowances, self.session.clock)):
+            self.reserve.note(self.profile, missing, self.session.clock.wall())
         is_silent = self.transcript.has_begun and not (self._allowances or self.transcript.error)
         if is_silent and (warning := self.reserve.warning_of_silence(self.profile)):
             self.session.warn(warning)

@@ -14,6 +14,7 @@ from mesh.runs.outcomes import Fault
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import NOTHING, Counts
 from mesh.worker.agents.requests import Request
+from mesh.worker.clock import Clock
 from mesh.worker.confinement import STATE_FOLDER
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import Login
@@ -256,6 +257,7 @@ class Profile:
         escape: Protects a prompt from syntax that the program would interpret.
         hides_cut_off: Whether its events do not tell when an answer hit the output limit.
         variables: For its environment, unless the user has set them.
+        missing_allowances: Asks for the allowances that a run's reports have left out.
         login: What it needs in a sandbox.
         conversation: What a sandbox keeps of its home. By default, the folder of a `custom` agent.
     """
@@ -269,6 +271,7 @@ class Profile:
     escape: Callable[[str], str] = str
     hides_cut_off: bool = False
     variables: Mapping[str, str] = field(factory=dict)
+    missing_allowances: Callable[[Sequence[Allowance], Clock], list[Allowance]] | None = None
     login: Login = field(factory=Login)
     conversation: Conversation = _STATE
 

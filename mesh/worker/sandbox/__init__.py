@@ -22,6 +22,7 @@ The other files, by subject:
   not start.
 - Files: `visibility` decides which paths and variables a command gets. `installations` finds what
   the programs on PATH need, and `layout` a worktree's git data.
+- Logins: `errands` runs an agent's own program for a request about the user's account.
 - Toolchains: `toolchains` lists what each needs, and `settings_files` writes their settings without
   the user's tokens. `versions` warns if a confined command would get another version.
 - Network: `registries` resolves host sets such as `@npm`. `launcher` opens the cell's `ports` from

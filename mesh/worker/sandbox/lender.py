@@ -15,7 +15,6 @@ import os
 import re
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -25,9 +24,9 @@ from typing import Final
 
 from attrs import define, field
 
-from mesh.observe.process_tree import WORKER_MARKER
 from mesh.storage.replacing import replacing
 from mesh.worker.clock import SYSTEM, Clock
+from mesh.worker.sandbox.errands import run_errand
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, parse_document
 
 #: Claude Code and Codex renew a token only in its last five minutes.
@@ -37,7 +36,6 @@ RETRY_S: Final = 30.0
 _RENEW_S_MAX: Final = 90.0
 #: How long the answer to a renewal by the user's own session may take. A guess.
 _ANSWER_S_MAX: Final = 5.0
-_OUTPUT_BYTES_MAX: Final = 1024 * 1024
 _POLL_S: Final = 0.2
 #: Asking the keychain starts a program.
 _KEYCHAIN_S: Final = 3.0
@@ -162,29 +160,13 @@ class Lender:
                 self._retry_at_s = self.clock.now() + RETRY_S
 
     def _run(self, renewal: Renewal) -> None:
-        """Run the renewal where no project's settings apply, and no stop of the worker cuts it."""
-        environment = {name: value for name, value in os.environ.items() if name != WORKER_MARKER}
-        deadline_s = self.clock.now() + _RENEW_S_MAX
-        with (
-            tempfile.TemporaryFile() as output,
-            subprocess.Popen(  # noqa: S603 - the profile's fixed command
-                renewal.argv,
-                bufsize=0,
-                stdin=subprocess.PIPE,
-                stdout=output,
-                stderr=subprocess.DEVNULL,
-                cwd="/",
-                env={**environment, "PWD": "/"},
-                start_new_session=True,
-            ) as process,
-        ):
-            assert process.stdin is not None
-            process.stdin.write(renewal.stdin)
-            while process.poll() is None and self.clock.now() < deadline_s:
-                if renewal.answer in os.pread(output.fileno(), _OUTPUT_BYTES_MAX, 0):
-                    process.stdin.close()
-                self.clock.sleep(_POLL_S)
-            process.kill()
+        run_errand(
+            renewal.argv,
+            stdin=renewal.stdin,
+            answer=renewal.answer,
+            clock=self.clock,
+            seconds_max=_RENEW_S_MAX,
+        )
 
 
 def stored_login(login: Login) -> Document:

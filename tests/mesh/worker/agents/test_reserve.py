@@ -1,6 +1,7 @@
 """Reading the allowances that agents report, and pausing at a reserve."""
 
 import json
+import os
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from mesh.storage import login_usage
 from mesh.worker.agents import claude, codex
 from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.transcript import Transcript
+from mesh.worker.clock import SYSTEM
 from tests.mesh.features.members import mesh_of
 
 NOW_S = 1_800_000_000
@@ -66,6 +68,19 @@ def test_the_windows_of_codex_are_named_by_their_length_and_family():
     other = {**LIMITS, "limit_id": "codex_bengalfox", "limit_name": "Spark"}
     assert of_codex(other)[0].name == "7 days, Spark"
     assert of_codex(None) == of_codex({"primary": None}) == []
+
+
+def test_codex_is_asked_for_the_general_limit_only_if_a_models_own_hides_it(tmp_path, monkeypatch):
+    week = {"usedPercent": 95, "windowDurationMins": 10_080, "resetsAt": NOW_S}
+    answer = {"id": "limits", "result": {"rateLimits": {"primary": None, "secondary": week}}}
+    compact = json.dumps(answer, separators=(",", ":"))
+    (tmp_path / "codex").write_text(f"#!/bin/sh\necho '{{\"id\":1}}'\necho '{compact}'\nexec cat\n")
+    (tmp_path / "codex").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    models_own = of_codex({**LIMITS, "limit_id": "codex_bengalfox", "limit_name": "Spark"})
+
+    assert CODEX.missing_allowances(models_own, SYSTEM) == [Allowance("7 days", 95, NOW_S)]
+    assert CODEX.missing_allowances(of_codex(LIMITS), SYSTEM) == []
 
 
 @pytest.mark.parametrize("seed", range(3))
