@@ -1,7 +1,10 @@
 """`mesh health --workers` judges the workers of its own container, without a node."""
 
 import os
+import subprocess
 import time
+
+import pytest
 
 from cli.worker_probe import check_workers
 from mesh.core.sessions import Process
@@ -37,6 +40,20 @@ def test_it_fails_only_if_a_restart_helps(tmp_path):
 def test_a_worker_that_is_dead_or_in_another_container_does_not_count(tmp_path):
     listed(tmp_path, Process(os.getpid(), "1"), silent_s=FROZEN_S + 1)
     assert problems(tmp_path) == []
+
+
+@pytest.mark.netns
+def test_in_a_pod_a_visible_worker_of_another_container_does_not_count(tmp_path, monkeypatch):
+    argv = ["unshare", "--mount", "sh", "-c", "echo; exec cat"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        other.stdout.readline()
+        for pid in (other.pid, os.getpid()):
+            listed(tmp_path, identity(pid), silent_s=FROZEN_S + 1)
+        monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+        assert len(problems(tmp_path)) == 2
+        monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "dummy")
+        [own] = problems(tmp_path)
+        assert str(os.getpid()) in own
 
 
 def test_the_command_needs_no_node(founded):
