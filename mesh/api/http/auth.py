@@ -4,14 +4,21 @@ Authentication of TCP requests, and the security headers for browsers.
 A foreign web page can send requests to this machine, including through DNS rebinding, so both
 `Host` and `Origin` must be this node's, or those of its setting `ui_url`. Tokens are sent in a
 header that such a page cannot set.
+
+The web UI uses the header `Mesh-Token`, since a proxy's own login needs `Authorization`. Behind
+`ui_url`, it also gets its token as a cookie, since Safari deletes a page's storage after a week
+without a visit. That cookie counts only if the header asks for it, so a foreign page cannot use it.
+On loopback there is no cookie, since every other server on this machine would get it too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
+from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
+from starlette.requests import cookie_parser
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -24,6 +31,9 @@ from mesh.operations.version import JSON_TYPE
 
 #: The ASGI scope key of the caller's token; it is absent for the owner on the Unix socket.
 TOKEN: Final = "mesh.token"  # noqa: S105 - a name
+_PAGES_HEADER: Final = "mesh-token"
+#: The value of that header in place of a token.
+_FROM_COOKIE: Final = "cookie"
 #: The content security policy: only our own resources and script files, and no framing.
 _POLICY: Final = (
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -37,6 +47,11 @@ _HEADERS: Final = {
     # By default nginx would hold a stream's events back until its buffer is full.
     "X-Accel-Buffering": "no",
 }
+
+
+def cookie_name(origin: str) -> str:
+    """Return the name of the web UI's cookie. Browsers do not keep the ports of a host apart."""
+    return f"__Host-mesh-{urlsplit(origin).port or 443}"
 
 
 @frozen(eq=False)
@@ -99,16 +114,24 @@ class Guard:
             )
         return None
 
+    def _secret_in(self, headers: Headers) -> str:
+        given = headers.get(_PAGES_HEADER)
+        if given is None:
+            scheme, _, secret = headers.get("authorization", "").partition(" ")
+            return secret.strip() if scheme.lower() == "bearer" else ""
+        if given != _FROM_COOKIE:
+            return given
+        cookies = cookie_parser("; ".join(headers.getlist("cookie")))
+        return cookies.get(cookie_name(ui_url), "") if (ui_url := self.ui_url()) else ""
+
     def _authenticate(self, headers: Headers, path: str) -> Token | Response | None:
         refusal = self._refuse_foreign(headers.get("host", "").lower(), headers.get("origin"))
         if refusal is not None:
             return refusal
         if self.is_public(path):
             return None
-        scheme, _, secret = headers.get("authorization", "").partition(" ")
-        token = (
-            self.tokens.find(secret.strip(), self.now_ms()) if scheme.lower() == "bearer" else None
-        )
+        secret = self._secret_in(headers)
+        token = self.tokens.find(secret, self.now_ms()) if secret else None
         try:
             is_valid = token is not None and not self.is_revoked(token)
         except Unavailable as error:

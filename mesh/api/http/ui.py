@@ -16,9 +16,9 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls
-from mesh.api.http.auth import TOKEN
+from mesh.api.http.auth import TOKEN, cookie_name
 from mesh.api.http.request import respond, with_error_responses
-from mesh.api.http.token_handlers import SIGN_IN_PERMISSION, exchange_code
+from mesh.api.http.token_handlers import BROWSER_TOKEN_MS, SIGN_IN_PERMISSION, exchange_code
 from mesh.core.errors import Denied
 from mesh.operations.envelope import success
 from mesh.operations.tokens import Tokens
@@ -72,4 +72,15 @@ class WebUi:
             )
         node = self.calls.node
         secret = exchange_code(Tokens.of(node.home.path), code, node.now().wall_ms)
-        return respond(success({"token": secret}), 200)
+        response = respond(success({"token": secret}), 200)
+        # The guard admits no other origin with https than that of `ui_url`.
+        if (origin := request.headers.get("origin", "").lower()).startswith("https://"):
+            response.set_cookie(
+                cookie_name(origin),
+                secret,
+                max_age=BROWSER_TOKEN_MS // 1_000,
+                secure=True,
+                httponly=True,
+                samesite="strict",
+            )
+        return response

@@ -29,17 +29,18 @@ http {{
   fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
   server {{
     listen 127.0.0.1:{port} ssl; ssl_certificate cert.pem; ssl_certificate_key key.pem;
-    location / {{ proxy_pass {upstream}; proxy_set_header Host {host}; }}
+    location / {{ proxy_pass {upstream}; proxy_set_header Host {host}; {more} }}
   }}
 }}
 """
 
 
 @contextmanager
-def nginx(folder, port, upstream, host):
+def nginx(folder, port, upstream, host, more=""):
     certificate = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=desk"
     subprocess.run(["openssl", *certificate.split()], cwd=folder, check=True, capture_output=True)
-    (folder / "nginx.conf").write_text(_NGINX.format(port=port, upstream=upstream, host=host))
+    settings = _NGINX.format(port=port, upstream=upstream, host=host, more=more)
+    (folder / "nginx.conf").write_text(settings)
     with subprocess.Popen(["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]) as proxy:
         try:
             wait_until((folder / "nginx.pid").exists)
@@ -71,6 +72,7 @@ def test_a_notices_link_leads_to_its_question(running, tmp_path, host):
         notice = json.loads(notices.read_text())
         assert "mesh_" not in notices.read_text()
 
+        page.run("localStorage.clear()")  # As Safari does after a week.
         driver.get("about:blank")
         driver.get(notice["url"])
         page.type("#sheet textarea", "For an hour")
@@ -89,3 +91,28 @@ def test_a_notices_link_leads_to_its_question(running, tmp_path, host):
         driver.get(link["url"].replace(HOST, "other.localhost"))
         page.one("body", "is not this node's host")
     assert "mesh_" not in (tmp_path / "access.log").read_text()
+
+
+def test_the_page_works_behind_a_proxys_login_and_names_its_refusal(running, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        port = unused.getsockname()[1]
+    running.ok("config", "set", "ui_url", f"https://{HOST}:{port}/")
+    task = create(running, "Add a cache")
+    link = running.ok("ui")
+    (tmp_path / "users").write_text("ann:{PLAIN}dummy\n")
+    login = "auth_basic desk; auth_basic_user_file users;"
+    with nginx(tmp_path, port, link["local_url"], "$http_host", login), chromium() as driver:
+        page = Page(driver, link["local_url"], has_clock=False)
+        driver.execute_cdp_cmd("Security.setIgnoreCertificateErrors", {"ignore": True})
+        driver.get(f"https://ann:dummy@{HOST}:{port}/page/icon.svg")
+        driver.get(link["url"])
+        page.one("main", "")
+        page.go("board")
+        page.wait_for("Add a cache", "ready")
+
+        upload = """
+            const { upload } = await import('/page/api.js');
+            const file = new File([new Uint8Array(2e6)], 'large');
+            return upload(arguments[0], file).catch((error) => error.message);
+        """
+        assert "proxy has answered with the status 413" in page.run(upload, task)

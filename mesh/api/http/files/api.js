@@ -3,7 +3,7 @@
 const TOKEN_KEY = 'mesh-token';
 const RECONNECT_MS = 500;
 
-/** An error that the node has returned, as opposed to a network failure. */
+/** An error that the node or its proxy has returned, as opposed to a network failure. */
 export class ApiError extends Error {
   constructor({ message, hint, code }, status) {
     super(message);
@@ -20,10 +20,21 @@ export async function signIn() {
   localStorage.setItem(TOKEN_KEY, (await response.json()).data.token);
 }
 
-async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
-  const response = await fetch(path, { ...options, headers: { ...options?.headers, Authorization: `Bearer ${token}` } });
-  if (!response.ok) throw new ApiError((await response.json()).error, response.status);
+// `Authorization` is left to a proxy's own login. Without a stored token, the node reads its cookie.
+async function request(path, options, token = localStorage.getItem(TOKEN_KEY) ?? 'cookie') {
+  const response = await fetch(path, { ...options, headers: { ...options?.headers, 'Mesh-Token': token } });
+  if (!response.ok) throw await errorOf(response);
   return response;
+}
+
+async function errorOf(response) {
+  const { status, statusText } = response;
+  const error = (await response.json().catch(() => null))?.error;
+  if (error?.message) return new ApiError(error, status);
+  const message = `A proxy has answered with the status ${status} ${statusText}`.trim();
+  // A proxy that cannot reach the node counts as a network failure, so that the page tries again.
+  if (status >= 500) return new Error(message);
+  return new ApiError({ message, hint: status === 413 ? 'raise its limit on a request’s size, such as client_max_body_size' : null }, status);
 }
 
 /** Name an author by its machine, without a process id, as `by_machine` does for the terminal. */

@@ -59,3 +59,29 @@ async def test_only_the_one_host_and_origin_are_admitted_and_only_with_a_token(t
         link = (await site.ask("POST", "/v1/op/ui")).data
         assert link["url"].startswith(f"{URL}/#mesh_")
         assert link["local_url"] == f"http://127.0.0.1:{site.port}"
+
+
+async def test_a_pages_token_needs_no_authorization_header_and_its_cookie_is_not_enough(tmp_path):
+    async with open_site(tmp_path, may=["ui"]) as site:
+
+        async def sign_in(**headers):
+            code = (await site.ask("POST", "/v1/op/ui")).data["url"].partition("#")[2]
+            return await site.ask("POST", "/v1/page", Mesh_Token=code, **headers)
+
+        async def status(**headers):
+            basic = {"Authorization": "Basic ZHVtbXk="}
+            return (await site.ask("POST", "/v1/op/board", **basic, **headers)).status
+
+        site.node.services.add(UiUrl(lambda: URL))
+        local = await sign_in(Origin=f"http://127.0.0.1:{site.port}")
+        assert "set-cookie" not in local.headers
+        assert await status(Mesh_Token=local.data["token"]) == 200
+
+        cookie, *attributes = (await sign_in(Origin=URL)).headers["set-cookie"].split("; ")
+        assert cookie.startswith("__Host-mesh-8443=")
+        assert {"HttpOnly", "Secure", "SameSite=strict", "Max-Age=2592000"} <= {*attributes}
+        assert await status(Cookie=cookie, Mesh_Token="cookie", Origin=URL) == 200
+        assert await status(Cookie=cookie) == await status(Cookie=cookie, Origin=URL) == 401
+        assert await status(Mesh_Token="cookie") == 401
+        foreign = "https://desk.example.test"
+        assert await status(Cookie=cookie, Mesh_Token="cookie", Origin=foreign) == 403
