@@ -6,6 +6,7 @@ provider's bill. Only the fields in `MAY_DIFFER` are left out. The stream must e
 with the text that the agent has accepted.
 """
 
+import asyncio
 import json
 from importlib.util import find_spec
 from typing import NamedTuple
@@ -159,7 +160,9 @@ def saying(*texts, cuts_off=()):
 # -- agents ---------------------------------------------------------------------------------------
 
 
-def pydantic_ai(api, prompt=LOOK_UP, model=None, capabilities=(), validator=None):
+def pydantic_ai(
+    api, prompt=LOOK_UP, model=None, capabilities=(), validator=None, *, is_streamed=False
+):
     require("pydantic_ai")
     from pydantic_ai import Agent
     from pydantic_ai.models.openrouter import OpenRouterModel
@@ -178,7 +181,10 @@ def pydantic_ai(api, prompt=LOOK_UP, model=None, capabilities=(), validator=None
         agent = Agent(model() if model else chosen[api], tools=[look_up], capabilities=listed)
         if validator:
             agent.output_validator(validator)
-        return (await agent.run(prompt)).output
+        if not is_streamed:
+            return (await agent.run(prompt)).output
+        async with agent.run_stream(prompt) as result:
+            return await result.get_output()
 
     return run
 
@@ -254,6 +260,12 @@ def test_an_agent_gives_the_same_answer_at_the_same_cost(twins, framework, api, 
 def test_anthropics_agent_gives_the_same_answer_at_the_same_cost(twins, framework, host):
     answer, page = twins(framework("anthropic"), host)
     assert page.text == answer
+
+
+@pytest.mark.parametrize("framework", [pydantic_ai, agents])
+def test_a_run_that_the_program_streams_is_emitted_too(twins, framework):
+    answer, page = twins(framework("responses", is_streamed=True))
+    assert (page.text, page.kinds.keys()) == (answer, {"value"})
 
 
 def test_the_agents_sdk_counts_an_empty_reply_that_is_cut_off(twins):
@@ -371,6 +383,32 @@ def test_langchains_middleware_replaces_a_reply(twins, way):
     assert answer == page.text == GOOD
 
 
+def test_a_node_that_returns_its_whole_state_keeps_its_reply(twins):
+    require("langgraph")
+    from langchain.chat_models import init_chat_model
+    from langchain_core.caches import InMemoryCache
+    from langgraph.graph import START, MessagesState, StateGraph
+
+    from mesh.integrations.langgraph import durable
+
+    class State(MessagesState):
+        summary: str
+
+    async def run(emit):
+        model = init_chat_model(GPT, use_responses_api=False, cache=InMemoryCache())
+
+        def summarize(state):
+            # The second reply comes from the cache, and costs nothing.
+            return {**state, "summary": "".join(model.invoke(plan()).text for _ in range(2))}
+
+        graph = StateGraph(State).add_node(summarize).add_edge(START, "summarize").compile()
+        return (await durable(graph, emit=emit).ainvoke({"messages": [("ai", BAD)]}))["summary"]
+
+    answer, page = twins(run, saying(GOOD))
+
+    assert answer == page.text == 2 * GOOD
+
+
 def guardrail(is_tripped):
     import agents as sdk
 
@@ -389,6 +427,28 @@ def test_a_guardrail_of_the_agents_sdk_withholds_a_reply(twins, is_streamed):
     answer, page = twins(agent, saying(BAD))
 
     assert (answer, page.values, page.withdrawn) == ("OutputGuardrailTripwireTriggered", [], [])
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+def test_a_slow_check_of_the_input_withholds_the_reply_beside_it(twins, is_streamed):
+    require("agents")
+    import agents as sdk
+
+    class Hooks(sdk.AgentHooks):
+        async def on_llm_end(self, context, *_):
+            context.has_reply = True
+
+    @sdk.input_guardrail
+    async def check(context, _agent, _input):
+        while not hasattr(context, "has_reply"):  # noqa: ASYNC110 - the hook may come first
+            await asyncio.sleep(0.01)
+        return sdk.GuardrailFunctionOutput(None, tripwire_triggered=True)
+
+    agent = agents("chat", plan(), is_streamed=is_streamed, input_guardrails=[check], hooks=Hooks())
+
+    answer, page = twins(agent, saying(BAD))
+
+    assert (answer, page.values) == ("InputGuardrailTripwireTriggered", [])
 
 
 def test_a_reply_comes_back_if_a_later_run_accepts_it(m, model, caplog, node_home):

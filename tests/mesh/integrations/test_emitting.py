@@ -9,7 +9,7 @@ import pytest
 from tests.mesh.api.sdk.provider import GPT
 from tests.mesh.api.sdk.streams import Page
 from tests.mesh.integrations.desk import Desk
-from tests.mesh.integrations.frameworks import own_event_loop
+from tests.mesh.integrations.frameworks import Summary, own_event_loop
 from tests.mesh.integrations.model import call, plan
 
 pytestmark = pytest.mark.full
@@ -207,3 +207,28 @@ def test_a_graph_emits_a_subgraphs_reply_once_and_not_that_of_a_tools_model(desk
 
     page = Page().read(desk.m, desk.task)
     assert (page.text, tools_of(page)) == (answer, [("delegate", 17)])
+
+
+def test_pydantic_ai_resumes_from_a_fallbacks_reply_that_was_stored_as_a_stream(desk):
+    """With `emit`, 0.11.0 stored each reply like this."""
+    pytest.importorskip("pydantic_ai")
+    from pydantic_ai import Agent
+    from pydantic_ai.models.fallback import FallbackModel
+
+    from mesh.integrations.pydantic_ai import MeshDurability
+
+    model = FallbackModel(f"openai:{GPT}", f"openai-chat:{GPT}")
+    agent = Agent(model, output_type=Summary, capabilities=[MeshDurability(emit=True)])
+
+    async def handler(task):
+        if desk.questions:
+            summary = (await agent.run(plan())).output
+        else:
+            async with agent.run_stream(plan()) as result:
+                summary = await result.get_output()
+        stored = task._steps.line.results.values()
+        assert any('"output_mode"' in text for text in stored)
+        await task.confirm("Go on?")
+        return summary.results
+
+    assert (desk.finish(handler), desk.model.paid) == ([], 1)
