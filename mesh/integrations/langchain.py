@@ -355,7 +355,7 @@ class _Listener(BaseCallbackHandler):
                 f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"
             )
 
-    def on_chain_start(self, _serialized: Any, inputs: Any, **_: Any) -> None:
+    def on_chain_start(self, serialized: Any, inputs: Any, **_: Any) -> None:  # noqa: ARG002
         is_resumed = isinstance(inputs, Command) and inputs.resume is not None
         if is_resumed and _is_in_task_without_durable():
             Journal(current_task()).note_open_interrupt(None)
