@@ -1,169 +1,149 @@
 """
-What a tiny task costs with `map` and `serve`, alone and in a batch, beside Celery and DBOS.
+What a task of a batch, a single task, a step and a start cost, beside the last release and others.
 
 Each system submits tasks that double a number, runs 20 at a time in threads, and collects the
-results. The figure is the CPU time of all its processes, after a first batch has warmed them up.
-The mesh runs on one node, and its figure includes indexing. Celery uses Redis with a sync for each
-write, prefetches without limit, and acknowledges a task after its run. DBOS uses its default, a
-SQLite file. Expected: O(1).
+results. All stay up, and take turns in short rounds, so a busy machine slows them alike. A figure
+is the median round, and a ratio the median of the rounds' ratios. CPU time is that of all of a
+system's processes. Wall time means something only on a quiet machine. Expected: O(1).
 
-A single task is timed from its submission to its result, as the median of tasks that follow each
-other. A start is the CPU time of a new process that opens a new store and writes once.
+The mesh runs on one node, and its batch includes indexing. Celery uses Redis with a sync for each
+write, prefetches without limit, and acknowledges a task after its run. DBOS uses its default, a
+SQLite file. A system that is not installed is left out.
+
+A start is the CPU time of a new process that opens a new store and writes once.
 """
 
 from __future__ import annotations
 
-import os
 import resource
 import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-import mesh
-from tests.bench.capacity.nodes import wait_until
+from tests.bench.capacity.nodes import CURRENT, environment
 from tests.bench.measure import Results, Row, cpu_s, version_of
+from tests.released.release import LATEST
 
-TASKS: Final = 1_000
-SINGLES: Final = 100
-_JOBS: Final = 20
-_STARTS: Final = 5
-_START_MESH: Final = """
-import mesh, sys
-with mesh.init(home=sys.argv[1], listen=[("127.0.0.1", 0)]) as m:
+ROUNDS: Final = 7
+#: The tasks or steps of one round.
+COUNTS: Final = {"batch": 300, "single": 20, "step": 100}
+#: The node's background services have read the last changes after this time.
+_TAIL_S: Final = 1.1
+_STARTS: Final = {
+    "mesh": """
+import mesh
+with mesh.init(home="home", listen=[("127.0.0.1", 0)], mdns=False) as m:
     m.create("first")
-"""
-_START_DBOS: Final = """
-import dbos, sys
-dbos.DBOS(config={"name": "bench", "system_database_url": f"sqlite:///{sys.argv[1]}.db"})
-dbos.DBOS.launch()
-dbos.DBOS.destroy()
-"""
+""",
+    "dbos": """
+from dbos import DBOS
+DBOS(config={"name": "bench", "system_database_url": "sqlite:///dbos.db"})
+DBOS.launch()
+DBOS.destroy()
+""",
+}
 
 
-class Costs(NamedTuple):
-    cpu_s: float
-    single_s: float
+class Entrant(NamedTuple):
+    """A system of `tiny_systems.py`, and the version of the mesh that its process imports."""
+
+    system: str
+    version: str = CURRENT
 
 
-def double(value: dict[str, int]) -> dict[str, int]:
-    return {"n": 2 * value["n"]}
+MESHES: Final = {"mesh": Entrant("mesh"), f"mesh {LATEST}": Entrant("mesh", LATEST)}
 
 
-def _costs(run: Callable[[list[Any]], list[Any]], one: Callable[[Any], Any], *pids: int) -> Costs:
-    readings, times = [], []
-    for count in (100, TASKS):
-        inputs = [{"n": n} for n in range(count)]
-        assert run(inputs) == [*map(double, inputs)]
-        readings.append(sum(map(cpu_s, (os.getpid(), *pids))))
-    for value in inputs[:SINGLES]:
-        began_s = time.perf_counter()
-        assert one(value) == double(value)
-        times.append(time.perf_counter() - began_s)
-    return Costs((readings[1] - readings[0]) / TASKS, statistics.median(times))
+def _installed() -> Iterator[tuple[str, Entrant]]:
+    if find_spec("celery") and shutil.which("redis-server"):
+        yield f"Celery {version_of('celery')}", Entrant("celery")
+    if find_spec("dbos"):
+        yield f"DBOS {version_of('dbos')}", Entrant("dbos")
 
 
-def start_s(program: str, folder: Path) -> float:
+def _cpu_of_tree_s(pid: int) -> float:
+    children: list[str] = []
+    for listing in Path(f"/proc/{pid}/task").glob("*/children"):
+        with suppress(OSError):  # The thread has ended.
+            children += listing.read_text().split()
+    return cpu_s(pid) + sum(_cpu_of_tree_s(int(child)) for child in children)
+
+
+def _work(process: subprocess.Popen[str], work: str, count: int) -> dict[str, float]:
+    assert process.stdin is not None and process.stdout is not None
+    before_s = _cpu_of_tree_s(process.pid)
+    print(work, count, file=process.stdin, flush=True)
+    if not (answer := process.stdout.readline()):
+        raise RuntimeError(f"{process.args!r} has ended")
+    if answer.isspace():
+        return {}
+    time.sleep(_TAIL_S)
+    figures = {f"{work}, CPU time": (_cpu_of_tree_s(process.pid) - before_s) / count}
+    return figures | ({"single, wall time": float(answer)} if work == "single" else {})
+
+
+def _start(entrant: Entrant, folder: str) -> dict[str, float]:
     def used_s() -> float:
         return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
-    costs = []
-    for _ in range(_STARTS):
-        before_s, store = used_s(), Path(tempfile.mkdtemp(dir=folder), "store")
-        subprocess.run([sys.executable, "-c", program, store], check=True, capture_output=True)
-        costs.append(used_s() - before_s)
-    return statistics.median(costs)
+    if entrant.system not in _STARTS:
+        return {}
+    before_s = used_s()
+    subprocess.run(
+        [sys.executable, "-c", _STARTS[entrant.system]],
+        cwd=tempfile.mkdtemp(dir=folder),
+        env=environment(entrant.version),
+        check=True,
+        capture_output=True,
+    )
+    return {"start, CPU time": used_s() - before_s}
 
 
-def mesh_costs(folder: Path) -> Costs:
-    def run(inputs: list[Any]) -> list[Any]:
-        outcomes = sorted(m.map(inputs), key=lambda done: done.index)
-        m.ask("search", text="nosuchword")
-        return [done.result for done in outcomes]
-
-    with mesh.init(home=folder / "home", listen=[], mdns=False) as m:
-        threading.Thread(
-            target=lambda: m.serve(lambda it: double(it.input), under="/", jobs=_JOBS)
-        ).start()
-        return _costs(run, lambda it: m.result(m.create("one", input=it)))
-
-
-@contextmanager
-def _running(*command: str) -> Iterator[int]:
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            yield process.pid
-        finally:
-            process.kill()
-
-
-def _celery(socket: str) -> tuple[Any, Any]:
-    from celery import Celery
-
-    app = Celery(broker=f"redis+socket://{socket}", backend=f"redis+socket://{socket}")
-    app.conf.update(task_acks_late=True, worker_prefetch_multiplier=0)
-    return app, app.task(double, name="double")
-
-
-def consume(socket: str) -> None:
-    _celery(socket)[0].worker_main(["worker", "--pool=threads", f"--concurrency={_JOBS}"])
-
-
-def celery_costs(folder: Path) -> Costs:
-    def run(inputs: list[Any]) -> list[Any]:
-        return [sent.get(timeout=120) for sent in [*map(task.delay, inputs)]]
-
-    socket = str(folder / "redis")
-    durable = ("--dir", str(folder), "--appendonly", "yes", "--appendfsync", "always")
-    with _running("redis-server", "--port", "0", "--unixsocket", socket, *durable) as redis:
-        wait_until(Path(socket).exists, "Redis")
-        _, task = _celery(socket)
-        code = f"from {__name__} import consume; consume({socket!r})"
-        with _running(sys.executable, "-c", code) as worker:
-            return _costs(run, lambda it: run([it])[0], redis, worker)
-
-
-def dbos_costs(folder: Path) -> Costs:
-    from dbos import DBOS
-
-    def run(inputs: list[Any]) -> list[Any]:
-        return [sent.get_result() for sent in [queue.enqueue(workflow, it) for it in inputs]]
-
-    database = f"sqlite:///{folder}/dbos.db"
-    DBOS(config={"name": "bench", "system_database_url": database, "log_level": "ERROR"})
-    workflow = DBOS.workflow()(double)
-    DBOS.launch()
-    try:
-        queue = DBOS.register_queue("jobs", worker_concurrency=_JOBS, polling_interval_sec=0.1)
-        return _costs(run, lambda it: run([it])[0])
-    finally:
-        DBOS.destroy()
+def compare(
+    entrants: Mapping[str, Entrant], rounds: int = ROUNDS, counts: Mapping[str, int] = COUNTS
+) -> dict[tuple[str, str], list[float]]:
+    """Return the seconds of each round, by figure and entrant. A first round only warms up."""
+    seconds = defaultdict[tuple[str, str], list[float]](list)
+    with ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="tiny-"))
+        processes = {}
+        for name, entrant in entrants.items():
+            process = subprocess.Popen(
+                [sys.executable, "-m", "tests.bench.tiny_systems", entrant.system],
+                cwd=tempfile.mkdtemp(dir=folder),
+                env=environment(entrant.version),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            processes[name] = stack.enter_context(process)
+        for number in range(rounds + 1):
+            for name in sorted(entrants, reverse=bool(number % 2)):
+                figures = _start(entrants[name], folder)
+                for work, count in counts.items():
+                    figures |= _work(processes[name], work, count)
+                for what, taken_s in figures.items():
+                    seconds[what, name].append(taken_s)
+    return {key: taken_s[1:] for key, taken_s in seconds.items()}
 
 
 def run_benchmark() -> Results:
-    systems, starts, rows = {"mesh": mesh_costs}, {"mesh": _START_MESH}, []
-    if find_spec("celery") and shutil.which("redis-server"):
-        systems[f"Celery {version_of('celery')}"] = celery_costs
-    if find_spec("dbos"):
-        systems[f"DBOS {version_of('dbos')}"] = dbos_costs
-        starts[f"DBOS {version_of('dbos')}"] = _START_DBOS
-    with tempfile.TemporaryDirectory(prefix="tiny-") as folder:
-        for name, measure in systems.items():
-            costs = measure(Path(folder))
-            rows += [
-                Row("CPU per tiny task", name, f"{TASKS:,} tasks", 1e3 * costs.cpu_s, "ms"),
-                Row("a single task", name, f"{SINGLES} tasks", 1e3 * costs.single_s, "ms"),
-            ]
-        rows += [
-            Row("CPU of a start", name, "one write", start_s(program, Path(folder)), "s")
-            for name, program in starts.items()
-        ]
+    seconds = compare(MESHES | dict(_installed()))
+    rows = []
+    for (what, name), taken_s in sorted(seconds.items()):
+        pairs = zip(seconds[what, "mesh"], taken_s, strict=True)
+        ratio = statistics.median(own_s / other_s for own_s, other_s in pairs)
+        beside = "" if name == "mesh" else f"the mesh takes {ratio:.2f} times that"
+        rows.append(
+            Row(what, name, f"{ROUNDS} rounds", 1e3 * statistics.median(taken_s), "ms", beside)
+        )
     return Results(tuple(rows))
