@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import gc
 import sys
 import threading
 from collections import Counter
@@ -32,8 +33,9 @@ class CallCounter:
         threading.setprofile(lambda *_: self.add_this_thread())
 
     def add_this_thread(self) -> None:
-        self._profiles.append(cProfile.Profile())
-        self._profiles[-1].enable()
+        profile = cProfile.Profile()
+        self._profiles.append(profile)
+        profile.enable()
 
     def reset(self) -> None:
         self._before = self._entries()
@@ -44,7 +46,13 @@ class CallCounter:
         return _by_function(now) - _by_function(self._before)
 
     def _entries(self) -> list[Any]:
-        return [entry for profile in self._profiles for entry in profile.getstats()]
+        # A finalizer's calls would reorder the tree that `getstats` walks, which would then skip
+        # some entries and repeat others.
+        gc.disable()
+        try:
+            return [entry for profile in self._profiles for entry in profile.getstats()]
+        finally:
+            gc.enable()
 
 
 def _by_function(entries: list[Any]) -> Counter[str]:
