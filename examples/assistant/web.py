@@ -1,13 +1,12 @@
 """The web application. A real one signs its users in, and checks its webhooks' signatures."""
 
-import json
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Annotated
 
 from assistant import Chat, app, converse, erase, refund
 from fastapi import Body, FastAPI, Header
-from fastapi.responses import FileResponse, JSONResponse, StreamingResponse
+from fastapi.responses import FileResponse, JSONResponse
 
 import mesh
 
@@ -48,9 +47,7 @@ async def say(customer: str, chat: str, text: Text, key: Text) -> None:
 
 @web.get("/customers/{customer}/chats/{chat}")
 async def listen(customer: str, chat: str, last_event_id: Annotated[str, Header()] = "part"):
-    items = m.stream(await conversation(customer, chat), after=last_event_id)
-    events = (f"id: {item.cursor}\ndata: {json.dumps(item._asdict())}\n\n" async for item in items)
-    return StreamingResponse(events, media_type="text/event-stream")
+    return await m.stream_response(await conversation(customer, chat), after=last_event_id)
 
 
 @web.delete("/customers/{customer}/chats/{chat}")

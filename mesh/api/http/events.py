@@ -27,12 +27,11 @@ from mesh.api.http.request import (
     token_of,
     with_error_responses,
 )
+from mesh.api.sdk.stream_events import EVENT_STREAM_TYPE, UNBUFFERED
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
 
-EVENT_STREAM_TYPE: Final = "text/event-stream"
-#: `X-Accel-Buffering` keeps nginx from holding the events back in its buffer.
-STREAM_HEADERS: Final = {**HEADERS, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+STREAM_HEADERS: Final = {**HEADERS, **UNBUFFERED}
 
 
 class Streamed(StreamingResponse):

@@ -54,7 +54,7 @@ One run:
   `reported_costs` reads a stated cost, `usage_readers` the counts, and `unread_usage` the rest.
 - `trace` writes and reads the run's log.
 - `emitting` has `task.emit`, and `streaming` has `m.stream`. `revisions` takes a rejected reply out
-  of a stream.
+  of a stream. `stream_responses` has `m.stream_response`, and `stream_events` its events.
 - `observer` describes a run to telemetry: `spans` gives OpenTelemetry the creations, runs and
   steps, and `log_fields` names the run in a log record.
 - `handler_context` knows to which handler or block the calling code belongs.

@@ -9,6 +9,7 @@ from typing import Any
 class Transcript:
     def __init__(self) -> None:
         self.cursor = "part"
+        self._last_id = ""
         self._steps: dict[str, list[str]] = {}
 
     @property
@@ -19,8 +20,11 @@ class Transcript:
 
     def take(self, line: str) -> None:
         """Apply one line of the server-sent events."""
-        if line.startswith("data: "):
-            self._show(**json.loads(line.removeprefix("data: ")))
+        field, _, text = line.partition(": ")
+        if field == "id":
+            self._last_id = text
+        elif field == "data" and (item := json.loads(text)):
+            self._show(**item, cursor=self._last_id)
 
     def _show(self, kind: str, step: str, name: str, value: Any, cursor: str) -> None:
         self.cursor = cursor
