@@ -21,7 +21,7 @@ install = { ! $(BIN)/python -m pip config list | grep -q '\.index-url' && \
   $(PIP) install --no-compile $(PINNED) --editable '$(1)'
 
 .DEFAULT_GOAL := help
-.PHONY: help setup pins generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds soak coverage mutants bench docs clean distclean
+.PHONY: help setup pins generate demo lint quick test test-full test-released test-newest test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds soak coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -29,10 +29,11 @@ help:
 	@echo "make test    format, lint, types, the quick tests of each package and the main journeys"
 	@echo "make test-full  the other journeys, the properties and the expensive cases (TURN=n: a fifth of the costly ones)"
 	@echo "make test-released  the last release's tests against this program (TESTS=paths, CHANGED=1)"
+	@echo "make test-newest  the SDK's quick tests on the newest Python (needs micromamba)"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
-	@echo "make newest-python  install the newest Python for make slow"
+	@echo "make newest-python  install the newest Python for make test-newest and make slow"
 	@echo "make slow    the long tests, with fixed seeds; resumes (SLICE=1..9: one part; RESUME=always)"
 	@echo "make newest-packages  make test with the newest packages; make pins: renew the pinned ones"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
@@ -91,7 +92,7 @@ demo: $(RUNS)
 # JOBS=0 runs them serially, in one process.
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 SPARE := $(CORES)
-test quick: SPARE := 1
+test quick test-newest: SPARE := 1
 JOBS  ?= $(shell expr $(CORES) + $(SPARE))
 # SLOWEST=20 lists that many of the slowest tests and files. COST=FILE records each one's CPU time.
 OPTIONS = -n $(JOBS) --maxprocesses=8 $(if $(SLOWEST),--durations=$(SLOWEST))
@@ -103,7 +104,7 @@ MINUTES ?= 30
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
 # mypy runs beside the tests and prints only errors, so that pytest's summary ends a good run.
-demo test test-full test-released quick slow seeds breaks: export PYTHONDONTWRITEBYTECODE :=
+demo test test-full test-released test-newest quick slow seeds breaks: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@echo "$(BIN)/mypy, beside the tests"
 	@$(BIN)/mypy --no-error-summary & types=$$!; trap 'kill $$types; exit 130' INT; \
@@ -181,11 +182,24 @@ NEWEST_DIR := $(VENV)/newest
 
 newest-python: $(READY)
 	@if command -v micromamba >/dev/null; then \
-	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge python pip && \
-	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable '.[testing]' gevent google-genai \
-	    httpx hypothesis ipykernel langchain-core numpy 'pydantic-ai-slim[anthropic,openai]' \
-	    opentelemetry-exporter-otlp-proto-http opentelemetry-sdk sentry-sdk \
-	    pytest pytest-timeout pytest-trio ruff uvicorn; fi
+	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge $(NEWEST_PYTHON) pip && \
+	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile $(NEWEST_PINS) --editable '.[testing]' \
+	    gevent google-genai httpx hypothesis ipykernel langchain-core numpy \
+	    'pydantic-ai-slim[anthropic,openai]' opentelemetry-exporter-otlp-proto-http opentelemetry-sdk \
+	    sentry-sdk pytest pytest-timeout pytest-trio pytest-xdist ruff uvicorn; fi
+
+# CI gets the same versions in each run. `make slow` tries the newest ones.
+NEWEST_PYTHON := python
+test-newest: NEWEST_PYTHON := python=3.15
+test-newest: NEWEST_PINS := $(PINNED)
+SDK_TESTS := tests/apps tests/mesh/api/sdk
+
+# Hypothesis misreads that Python's reference counts, and warns of its own generator.
+test-newest: newest-python
+	@if [ -e $(NEWEST_DIR)/bin/python ]; then \
+	  $(NEWEST_DIR)/bin/python -m pytest $(OPTIONS) --dist worksteal -m 'not ($(LATER))' \
+	    -o cache_dir=.pytest_cache/$@ -W 'ignore:It looks like `register_random` was passed' $(SDK_TESTS); \
+	else echo "The tests on the newest Python are skipped, since micromamba is missing."; fi
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)
