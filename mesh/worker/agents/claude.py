@@ -71,6 +71,7 @@ def _allowances(limit: Mapping[str, Any]) -> list[Allowance]:
 
     `unifiedWindows` repeats the headers `anthropic-ratelimit-unified-*-utilization`, as fractions.
     Version 2.1.207 lacks it (claude-code issue 77018), and tells of one window, `rateLimitType`.
+    Of the limits that single models have, `usageScopes.claimed` is the one of this request.
     """
     listed = limit.get("unifiedWindows")
     windows = dict(listed) if isinstance(listed, dict) else {}
@@ -79,6 +80,9 @@ def _allowances(limit: Mapping[str, Any]) -> list[Allowance]:
     if isinstance(kind, str) and kind != "overage":
         used_up = {"utilization": 1} if limit["status"] == "rejected" else {}
         windows.setdefault(kind, {**used_up, **limit})
+    match limit.get("usageScopes"):
+        case {"claimed": dict(own)}:
+            windows["model's own limit"] = {**own, "resetsAt": own.get("resets_at")}
     return [
         Allowance(_window_name(key), 100 * used, number(window, "resetsAt") or None)
         for key, window in windows.items()

@@ -163,3 +163,11 @@ async def test_every_machines_report_shows_the_allowances_and_usage_limits(tmp_p
         assert week.startswith("allowance of claude on anna (7 days): 62 % used")
         assert limit.startswith("usage limit of claude on anna: last reached")
         assert (await ben.do("report", since="2s"))["usage_limits"] == []
+
+
+def test_claude_code_reports_the_limit_of_the_requests_own_model():
+    own = {"utilization": 0.95, "resets_at": NOW_S, "at_limit": False}
+    scopes = {"claimed": own, "others": []}
+    assert of_claude(status="allowed", usageScopes=scopes) == [("model's own limit", 95, NOW_S)]
+    for malformed in (None, [], {"claimed": 1}, {"claimed": {}}, {"others": [own]}):
+        assert of_claude(status="allowed", usageScopes=malformed) == []
