@@ -180,7 +180,7 @@ def provider_of(provider: object) -> str | None:
 
 def object_to(problem: str, remedy: str) -> None:
     """Fail the task for what a resumed run would get wrong. With `replay=False`, only warn."""
-    current_steps().checks.object_to(problem, problem, remedy)
+    current_steps().checks.object_after_step(problem, remedy)
 
 
 @cache

@@ -111,14 +111,18 @@ def test_a_tool_that_changes_its_context_is_refused(desk):
 
     def note(run: RunContextWrapper[Summary]) -> Summary:
         """Take a note."""
+        calls.append("note")
         run.context.results.append("noted")
         return run.context
 
-    agent = OpenAiAgents(note)
-    objection = desk.objection(
-        lambda _: agent.run(plan([call("note")]), context=Summary(results=[]))
-    )
-    assert "has changed its agent's Summary" in objection
+    def handler(_):
+        return agent.run(plan([call("note")]), context=Summary(results=[]))
+
+    calls, agent = [], OpenAiAgents(note)
+    assert "has changed its agent's Summary" in desk.objection(handler)
+    # The refusal has let the tool's step be stored.
+    desk.replay = False
+    assert (desk.run(handler).stage, calls) == ("done", ["note"])
 
 
 def test_the_guides_hook_and_keep_give_each_run_the_same_context(desk):
