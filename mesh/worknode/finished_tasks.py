@@ -36,6 +36,8 @@ _LINK_BYTES: Final = WORKNODE_BYTES + _ROW_BYTES
 DEPENDS_ON: Final = b"d"
 BLOCKS: Final = b"b"
 CONTENT: Final = b"c"
+#: By this, a task with a call of unknown outcome names the root.
+UNKNOWN_CALL: Final = b"u"
 
 
 @define(eq=False)
@@ -141,7 +143,7 @@ class FinishedTasks:
         self._links[_bucket_of(key)] = self._links.get(_bucket_of(key), b"") + key + self._row(item)
 
     def linking_to(self, target: bytes, by_field: bytes) -> list[WorknodeId]:
-        """Return the evicted items that name *target* in `DEPENDS_ON`, `BLOCKS` or `CONTENT`."""
+        """Return the evicted items that name *target* in that field, such as `DEPENDS_ON`."""
         key = _link_key(target, by_field)
         found = []
         links = self._links.get(_bucket_of(key), b"")

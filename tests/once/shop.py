@@ -6,6 +6,8 @@ import random
 import time
 from contextlib import contextmanager
 
+import trio
+
 import mesh
 from mesh.testing import Cluster
 
@@ -124,6 +126,17 @@ class Shop:
             for one, other in itertools.combinations(side, 2):
                 self.cluster.link(one, other)
         self.sleep(12)
+
+
+def serve_async(shop, handler, backend="asyncio", **options):
+    async def program(m):
+        await m.serve(handler, under=SWARM, **options)
+
+    async def under_trio():
+        async with shop.cluster.connect("p") as m:
+            await program(m)
+
+    shop.cluster.start("p", program if backend == "asyncio" else lambda _: trio.run(under_trio))
 
 
 def may_call(m, task, name="pay"):

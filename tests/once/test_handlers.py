@@ -15,7 +15,7 @@ import trio
 
 import mesh
 from mesh.testing import rehearsals
-from tests.once.shop import SWARM, Bank, Declined, open_shop
+from tests.once.shop import SWARM, Bank, Declined, open_shop, serve_async
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 KINDS = ["sync", "asyncio", "trio"]
@@ -26,17 +26,6 @@ KINDS += [pytest.param(it, marks=pytest.mark.slow) for it in ("thread of async",
 def shop():
     with open_shop() as opened:
         yield opened
-
-
-def serve_async(shop, handler, backend="asyncio", **options):
-    async def program(m):
-        await m.serve(handler, under=SWARM, replay=True, **options)
-
-    async def under_trio():
-        async with shop.cluster.connect("p") as m:
-            await program(m)
-
-    shop.cluster.start("p", program if backend == "asyncio" else lambda _: trio.run(under_trio))
 
 
 def serve_payment(shop, kind, *, lasting_s=0, errors=(), **options):

@@ -83,9 +83,9 @@ def about_unknown_outcome(name: str, begun: Mapping[str, Any]) -> str:
     )
 
 
-def about_repeat(name: str, begun: Mapping[str, Any], call: str, *, is_same_call: bool) -> str:
+def about_repeat(name: str, begun: Mapping[str, Any], call: str, difference: str | None) -> str:
     result = _shortened(begun["result"], _CHARACTERS_MAX) or "a result that was not kept"
-    wanted = "the same arguments" if is_same_call else f"other arguments: {call}"
+    wanted = "the same arguments" if difference is None else f"{difference}: {call}"
     return (
         f"Run step {name!r:.200} a second time? It has taken effect. A yes causes the effect "
         f"twice; after a no, the task goes on with the first result. {_earlier_call(begun)}, and "

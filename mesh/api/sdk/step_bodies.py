@@ -28,6 +28,17 @@ class Once:
     has_result: Callable[[], bool]
 
 
+class OnceName(str):  # noqa: SLOT000 - it has an attribute
+    """
+    The name of a `once` call.
+
+    *former* has each whole object in place of its attribute, as in `pay {order}` for
+    `pay {order.id}`. Tickets that 0.11.0 has stored may have such a name.
+    """
+
+    former = ""
+
+
 #: For each `@mesh.step` function, its *body*: the function that its step calls. An attribute would
 #: not do, since `functools.wraps` copies attributes to the wrappers of other decorators.
 BODIES: Final[WeakKeyDictionary[Any, Callable[..., Any]]] = WeakKeyDictionary()

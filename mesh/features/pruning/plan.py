@@ -17,7 +17,7 @@ from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.pruning import members
 from mesh.features.pruning.phases import Phases
 from mesh.features.pruning.spent_tenants import spent_tenants
-from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
+from mesh.features.reporting.incidents import needs_person
 from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
@@ -80,7 +80,7 @@ def _objection(
     if awaiting and not awaiting.isdisjoint(lineage(store, item)):
         return Stays.NEEDS_PERSON
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
-    if age_ms < INCIDENT_MS and is_task(store, item) and unhandled(replica, item):
+    if is_task(store, item) and needs_person(replica, item, age_ms):
         return Stays.NEEDS_PERSON
     if phases.keeps(item) or _awaits_on_failure(node, item):
         return Stays.NEEDED

@@ -12,7 +12,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode import finished_tasks
+from mesh.worknode import finished_tasks, once
 from mesh.worknode.approval import unmet_gates
 from mesh.worknode.files import digest_of
 from mesh.worknode.pages import PAGE_RECORDS
@@ -77,6 +77,8 @@ def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
             items.append(node)
             latest_hlc = max(latest_hlc, record.updated[0])
             links += [(node, *link) for link in links_of(store, node)]
+            if once.has_tickets(store, node) and once.unknown_tickets(record):
+                links.append((node, finished_tasks.UNKNOWN_CALL, store.root))
             if record.steps and unmet_gates(store, node) is not None:
                 store.maybe_unapproved.add(node)
     if items:

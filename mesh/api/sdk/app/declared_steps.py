@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import inspect
-import re
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import cache, partial, wraps
 from itertools import count
-from string import Formatter
 from types import NoneType
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, overload
 
@@ -18,6 +16,7 @@ from attrs import evolve
 
 from crdt.classes import frozen
 from mesh.api.sdk.app.shapes import hint_of
+from mesh.api.sdk.app.step_names import Namer
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
 from mesh.api.sdk.failures import members
@@ -26,7 +25,7 @@ from mesh.api.sdk.replay.scopes import SCOPE
 from mesh.api.sdk.step_bodies import BODIES, ONCE, Once
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
-from mesh.core.errors import UsageError
+from mesh.core.errors import Mistake, UsageError
 
 #: The pause between tries doubles up to this.
 DELAY_S_MAX: Final = 60.0
@@ -160,7 +159,7 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
         # body makes none.
         body = with_tries(evolve(tries, retries=0))
         ONCE[body] = Once(tries.had_no_effect, tries.pause_s, lambda: returns() is not NoneType)
-    name_of_call = _namer(function, name, needs_item=is_once)
+    namer = Namer(function, name, is_once=is_once)
 
     # `call` is not `async def`, since a step must be numbered when it is called, not when awaited.
     @wraps(function)
@@ -170,7 +169,12 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
                 _refuse_stray_call(function.__name__)
             return outside_tasks(*args, **kwargs)
         kind = None if returns() in (Any, NoneType) else returns()
-        return task.step(name_of_call(args, kwargs), partial(body, *args, **kwargs), returns=kind)
+        try:
+            step_name = namer.name_of(args, kwargs)
+        except Mistake as error:
+            # An earlier run may have paid, so the handler must not go on in another way.
+            task._steps.checks.refuse(error)  # noqa: SLF001 - hidden only from programs
+        return task.step(step_name, partial(body, *args, **kwargs), returns=kind)
 
     BODIES[call] = body
     if is_async:
@@ -236,39 +240,6 @@ def _refuse_stray_call(name: str) -> None:
             f'would protect the call; write task.step("name", {name}, …), or {name}.__wrapped__ '
             "for a plain call"
         )
-
-
-def _namer(
-    function: Callable[..., Any], name: str | None, *, needs_item: bool
-) -> Callable[[tuple[Any, ...], Mapping[str, Any]], str]:
-    signature = inspect.signature(function)
-    template = name or function.__name__
-    try:
-        fields = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
-    except ValueError as error:
-        raise UsageError(f"invalid name: {name!r:.60}", hint=str(error)) from None
-    for field in fields:
-        if re.split(r"[.\[]", field)[0] not in signature.parameters:
-            raise UsageError(
-                f"the name {name!r:.60} uses {field!r}, which {function.__name__} does not take",
-                hint=f"use one of its parameters: {', '.join(signature.parameters)}",
-            )
-
-    def name_of_call(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
-        if needs_item and not fields:
-            example = next((it for it in signature.parameters if it != "self"), "item")
-            raise Fail(
-                f"step {function.__name__} runs at most once for each name, so its name must say "
-                f'what it acts on; declare name="{function.__name__} {{{example}}}", or write: '
-                f'task.step("name", {function.__name__}, …)'
-            )
-        if not fields:
-            return template.format()
-        bound = signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        return template.format_map(bound.arguments)
-
-    return name_of_call
 
 
 def _async_body(function: Callable[..., Any], tries: _Tries) -> Callable[..., Any]:

@@ -1,0 +1,155 @@
+"""The name of a `once` call is the same in each run, and two calls never share a result."""
+
+import itertools
+import subprocess
+import sys
+from datetime import date
+from decimal import Decimal
+from functools import partial
+
+import pytest
+
+import mesh
+from tests.once.shop import open_shop
+from tests.released.release import PEER, release_python
+
+pytestmark = [pytest.mark.full, pytest.mark.integration]
+
+
+@pytest.fixture
+def shop():
+    with open_shop() as opened:
+        yield opened
+
+
+class Order:
+    def __init__(self, name):
+        self.id = name
+
+
+class Account:
+    def __init__(self, name, ledger):
+        self.id = name
+        self.ledger = ledger
+
+    @mesh.step(once=True, name="pay {order}")
+    def pay(self, order: str) -> str:
+        self.ledger.append(self.id)
+        return f"receipt of {self.id}"
+
+
+def payment(ledger, name):
+    @mesh.step(once=True, name=name)
+    def pay(order) -> None:
+        ledger.append(order)
+
+    return pay
+
+
+@pytest.mark.parametrize("is_built", [False, True])
+def test_a_name_with_an_object_waits_for_a_person_before_any_call(shop, is_built):
+    def handler(task):
+        order = Order(task.input)
+        pay = payment(ledger, next(names))
+        try:
+            return task.step(f"pay {order}", pay, order) if is_built and not asked else pay(order)
+        except Exception:  # noqa: BLE001 - as a careless fallback does
+            return task.step("voucher", ledger.append, "voucher")
+
+    ledger, asked = [], []
+    names = itertools.chain(["pay {order}"], itertools.repeat("pay {order.id}"))
+    task = shop.order(retries=0)
+    shop.serve(handler)
+    asked.append(shop.question()["text"])
+    assert "differ" in asked[0] and ledger == []
+
+    shop.answer("corrected")
+    shop.result(task)
+    assert [order.id for order in ledger] == ["A"]
+
+
+def test_values_with_a_stable_text_are_accepted(shop):
+    ledger = []
+    values = [17, "at 0x1f", None, Decimal("1.50"), date(2027, 1, 5), ("A", 1)]
+    shop.serve(lambda _: list(map(payment(ledger, "pay {order}"), values)))
+    shop.result(shop.order())
+    assert ledger == values
+
+
+@pytest.mark.parametrize(("word", "paid"), [("yes", ["al", "bo"]), ("no", ["al"])])
+def test_a_second_account_is_not_skipped_in_silence(shop, word, paid):
+    def tool(name):
+        return Account(name, ledger).pay("A")
+
+    ledger = []
+    shop.serve(lambda task: [task.step(f"tool {name}", tool, name) for name in ("al", "bo")])
+    task = shop.order()
+    assert "another function or object" in shop.answer(word)
+    assert (shop.result(task)[-1], ledger) == (f"receipt of {paid[-1]}", paid)
+
+
+def test_a_refund_does_not_get_the_result_of_its_charge(shop):
+    def declared(function):
+        return mesh.step(once=True, name="book {order}")(function)
+
+    @declared
+    def charge(order: str) -> None:
+        ledger.append(30)
+
+    @declared
+    def refund(order: str) -> None:
+        ledger.append(-30)
+
+    ledger = []
+    shop.serve(lambda task: [charge(task.input), refund(task.input)])
+    task = shop.order()
+    assert "another function or object" in shop.answer("yes")
+    shop.result(task)
+    assert ledger == [30, -30]
+
+
+def test_the_same_call_twice_in_a_run_is_made_once_without_a_question(shop):
+    ledger = []
+    pay = partial(Account("al", ledger).pay, "A")
+    shop.serve(lambda _: [pay(), pay()])
+    assert shop.result(shop.order()) == ["receipt of al"] * 2
+    assert ledger == ["al"]
+
+
+PROGRAM = """
+import sys
+from dataclasses import dataclass
+
+import mesh
+
+@dataclass
+class Order:
+    id: int
+
+@mesh.step(once=True, name=sys.argv[2])
+def pay(order: Order) -> str:
+    print("paid")
+    return "receipt"
+
+def handler(task):
+    receipt = pay(Order(17))
+    task.receive()
+    return receipt
+
+if __name__ == "__main__":
+    with mesh.init(home=sys.argv[1]) as m:
+        task = m.create("Refund", key="refund")
+        if "id" in sys.argv[2]:
+            m.send(task, "go on")
+        m.serve(handler, under="/", replay=True, until_empty=True)
+        print(m.show(task).stage)
+"""
+
+
+def test_a_payment_that_the_last_release_has_named_by_its_object_is_not_repeated(tmp_path):
+    program = tmp_path / "refund.py"
+    program.write_text(PROGRAM)
+    before = release_python(program, tmp_path / "home", "pay {order}", release=PEER)
+    words = [sys.executable, program, tmp_path / "home", "pay {order.id}"]
+    after = subprocess.check_output(words, text=True)
+    assert (before.split(), after.split()) == (["paid", "waiting"], ["done"])
