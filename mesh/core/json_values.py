@@ -12,6 +12,9 @@ from mesh.core.errors import UsageError
 VALUE_BYTES_MAX: Final = 4 * 1024 * 1024
 #: The largest message to a task. With its id, it fits into one record of a log.
 MESSAGE_BYTES_MAX: Final = 64_000
+#: The details of a typed value are ASCII text; see `mesh.api.sdk.typed`. They take at most a third
+#: of a record, which they may share with the value.
+DETAILS_BYTES_MAX: Final = 20_000
 #: Well within Python's recursion limit, wherever a value is read.
 NESTING_MAX: Final = 100
 #: The types that `done` can be told for its result.
@@ -27,6 +30,8 @@ def checked_input(text: str, name: str = "input") -> str:
     text = text.removeprefix("\ufeff").strip()
     try:
         level = [json.loads(text, parse_constant=_finite, parse_float=_finite)]
+        if text.count("[") + text.count("{") < NESTING_MAX:
+            return text
         for _ in range(NESTING_MAX + 1):
             level = [member for value in level for member in _members(value)]
             if not level:
@@ -61,6 +66,11 @@ def value_or_text(text: str | None) -> Any:
         return json.loads(text, parse_constant=_finite, parse_float=_finite)
     except (ValueError, RecursionError):
         return text
+
+
+def characters_of(details: str) -> int:
+    """Return how many characters of a value, at four bytes each, take the room of *details*."""
+    return (len(details) + 3) // 4
 
 
 def is_same_input(one: str | None, other: str | None) -> bool:

@@ -14,6 +14,7 @@ import trio
 from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.connection import Connection
+from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.termination import EXIT_S_MAX, Termination
 from mesh.core.errors import UsageError
@@ -30,7 +31,7 @@ class Program:
     def __init__(self, function: Callable[[Any], Any]) -> None:
         hint = "pass a function that takes a session, such as: lambda m: m.serve(…)"
         try:
-            inspect.signature(function, follow_wrapped=False).bind(None)
+            signature_of(function, follow_wrapped=False).bind(None)
         except (TypeError, ValueError) as error:
             raise UsageError(f"invalid program: {function!r:.80}: {error}", hint=hint) from None
         self.function = function

@@ -1,7 +1,8 @@
 """
 A task's input: JSON text in the hidden registers `_input`, `_input_2`, `_input_3` and so on.
 
-It is written once, with the task, and leaves memory with it.
+It is written once, with the task, and leaves memory with it. So are the *details* of a typed input,
+which only the SDK reads; see `mesh.api.sdk.typed`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from mesh.worknode.reading import Readable, register
 from mesh.worknode.text import instant_value
 
 INPUT: Final = "_input"
-_PART: Final = re.compile(rf"{INPUT}(_\d+)?")
+INPUT_DETAILS: Final = f"{INPUT}_details"
+_PART: Final = re.compile(rf"{INPUT}(_\d+|_details)?")
 #: Characters per field, so that four bytes each stay below a field's limit.
 _PART_CHARACTERS: Final = 15_000
 #: About a screen of text. It is below `_PART_CHARACTERS`, so that the first part is enough.
@@ -65,6 +67,17 @@ def has_input(replica: Readable, task: WorknodeId) -> bool:
 
 def input_of(replica: Readable, task: WorknodeId) -> str | None:
     return joined_text(replica, task, INPUT) or None
+
+
+def input_details(replica: Readable, task: WorknodeId) -> str:
+    details = register(replica, task, NS_PLAIN, INPUT_DETAILS)
+    return details if isinstance(details, str) else ""
+
+
+def details_writes(task: WorknodeId, details: object) -> list[Write]:
+    """Return the write for the details of a new task's input, if it has any."""
+    has_details = isinstance(details, str) and details
+    return [SetRegister(task, NS_PLAIN, INPUT_DETAILS, str(details))] if has_details else []
 
 
 def input_preview(replica: Readable, task: WorknodeId) -> str | None:

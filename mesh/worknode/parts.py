@@ -233,7 +233,9 @@ def start_of(
     return next((step for step in line.steps[:1] if step.key == step_keys.START_KEY), None)
 
 
-def creation_writes(store: Store, part: Part, start_name: str, text: str) -> list[Write]:
+def creation_writes(
+    store: Store, part: Part, start_name: str, text: str, details: str = ""
+) -> list[Write]:
     """Return the writes that create a part with the input *text*, and a start of that name."""
     address = part.address
     writes: list[Write] = []
@@ -242,7 +244,7 @@ def creation_writes(store: Store, part: Part, start_name: str, text: str) -> lis
         writes.append(SetRegister(address, *RESTARTED, f"{part.era:x}"))
     start = Step(
         run=start_name, number=0, attempt=0, key=step_keys.START_KEY, name="restart",
-        duration_ms=0, text=text,
+        duration_ms=0, text=text, details=details,
     )  # fmt: skip
     return [
         *writes,

@@ -74,7 +74,7 @@ def kept_records(line: Line, cut: int, confirmations: Container[str]) -> list[St
 
 def _left_out(step: Step) -> Step:
     """Return a note with only the marks of *step*, so that its emitted items still stand."""
-    return evolve(step, key=step_keys.LEFT_OUT_KEY, text='""', arguments="", within="")
+    return evolve(step, key=step_keys.LEFT_OUT_KEY, text='""', details="", arguments="", within="")
 
 
 def copy_batches(task: WorknodeId, run: str, records: list[Step]) -> Iterator[list[Write]]:

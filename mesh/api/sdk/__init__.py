@@ -26,7 +26,8 @@ Submitting tasks:
 - `mapping` has `m.map`, and the keys by which a repeated call finds the same tasks.
 - `reruns` has the keys of `by_input`, and warns of what earlier maps have left.
 - `results` waits for tasks to end, and reads their results.
-- `values` converts inputs and results to JSON.
+- `values` converts inputs and results to JSON, and `typed` restores those with a declared type.
+- `signatures` reads the user's functions, whose annotations may be unresolved.
 
 Applications:
 

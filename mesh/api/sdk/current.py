@@ -24,7 +24,6 @@ from crdt.classes import frozen
 from mesh.api.sdk.errors import Stopped, log_warning
 from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.replay.branches import task_or_thread
-from mesh.api.sdk.replay.returns import NOT_COMPUTED
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.run import RUNNING, STOPPED_HINT
 from mesh.api.sdk.step_waits import Receive
@@ -202,7 +201,6 @@ class _TwinInOtherLoop(_Twin, Task):
 
     async def _compute(self, scope: Scope, function: Callable[[], Any], returns: Any) -> Any:
         steps = self._steps
-        computed = NOT_COMPUTED
         cancellation = None
         with self._run.halting():
             try:
@@ -218,7 +216,7 @@ class _TwinInOtherLoop(_Twin, Task):
             finally:
                 if not self._run.is_settled:
                     self._call_loop(steps.end_in_thread, scope, cancellation)
-        return steps.value(scope, text, returns, computed)
+        return steps.value(scope, text, returns)
 
     async def _spend(
         self, model: str | None, provider: str | None, *, last: bool, **amounts: Any

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any
+from itertools import chain, repeat
+from typing import Any, Final, TypeAlias
 
 import anyio
 
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Fail, TaskFailed
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, short_digest
+from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, result_details, short_digest
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.steps import Steps
-from mesh.core.errors import MeshError, Pruned
+from mesh.api.sdk.typed.details import details_in, details_text
+from mesh.core.errors import MeshError, Pruned, UsageError
 from mesh.core.step_keys import CHILD_KEY
+
+_Typed: TypeAlias = Callable[[Any, str], Any]
+#: A stored map's details have those of each result under this key.
+_RESULTS: Final = "results"
 
 
 @frozen
@@ -32,6 +38,8 @@ class Children:
         options: The other arguments of `create`.
         return_exceptions: Whether a TaskFailed is stored and returned in place of a result.
         key_of: Gives each task a key of the program's own, from its input as JSON.
+        details: Those of typed inputs, by position.
+        typed: Gives a result its type, from its JSON value and its details.
     """
 
     inputs: list[Any]
@@ -39,6 +47,16 @@ class Children:
     options: Mapping[str, Any]
     return_exceptions: bool = False
     key_of: Callable[[str], str] | None = None
+    details: Sequence[str] = ()
+    typed: _Typed | None = None
+
+
+def with_types(results: list[Any], details: Iterable[str], typed: _Typed) -> list[Any]:
+    """Give the results their types. Those after the last of the *details* have none."""
+    return [
+        result if isinstance(result, TaskFailed) else typed(result, its_details)
+        for result, its_details in zip(results, chain(details, repeat("")), strict=False)
+    ]
 
 
 class Maps:
@@ -52,10 +70,12 @@ class Maps:
 
     async def results(self, scope: Scope, children: Children) -> list[Any]:
         """Return the stored results of a map, or else those of its children, in their order."""
-        stored = await self._stored_form(scope, children)
-        return list(map(_unpacked, stored)) if children.return_exceptions else stored
+        stored, details = await self._stored_form(scope, children)
+        results = list(map(_unpacked, stored)) if children.return_exceptions else stored
+        return results if children.typed is None else with_types(results, details, children.typed)
 
-    async def _stored_form(self, scope: Scope, children: Children) -> list[Any]:
+    async def _stored_form(self, scope: Scope, children: Children) -> tuple[list[Any], list[str]]:
+        """Return the results as JSON values, and their details."""
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
@@ -65,15 +85,17 @@ class Maps:
                     outcomes = await self._outcomes(scope, children)
                     is_packed = children.return_exceptions
                     results = [_packed(done) if is_packed else done.result for done in outcomes]
+                details = result_details(outcomes) if children.typed else []
                 try:
                     text = steps.result_text(scope, results)
-                except Fail:
+                    joined = details_text({_RESULTS: details} if any(details) else {}, "a map")
+                except (Fail, UsageError):
                     # Results that are too large for a step stay with the children.
                     await steps.store_notes(scope)
-                    return results
-                await steps.store(scope, text)
-        stored: list[Any] = json.loads(text)
-        return stored
+                    return results, details
+                await steps.store(scope, text, joined)
+        joined = steps.line.details.get(scope.key, "")
+        return json.loads(text), details_in(joined).get(_RESULTS, [])
 
     async def _outcomes(self, scope: Scope, children: Children) -> list[Outcome]:
         under = children.under if isinstance(children.under, str) else await children.under()
@@ -107,6 +129,7 @@ class Maps:
             # With the prefix `map` and no recorded batch, a pruning would mistake these tasks for a
             # map of 0.6.0, whose tasks it only removes together.
             key_of=children.key_of or keys_by_value(CHILD_KEY + place),
+            details=children.details,
         )
 
     @asynccontextmanager

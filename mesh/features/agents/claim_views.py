@@ -78,6 +78,8 @@ class PartOf(TypedDict):
 
 class _Optional(TypedDict, total=False):
     has_input: bool
+    #: Only for the loop that has claimed the task.
+    input_details: str
     part_of: PartOf
     #: The name of the task's tenant.
     tenant: str

@@ -25,7 +25,7 @@ from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.worknode.batches import batch_of
-from mesh.worknode.inputs import input_of
+from mesh.worknode.inputs import input_details, input_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.redaction import redacted
 from mesh.worknode.text import Json
@@ -78,6 +78,7 @@ class ExportedView(WorknodeView, total=False):
     result: ResultView | None
     alternates: list[ResultView]
     input: Json
+    input_details: str
 
 
 def exported_view(context: Context, views: Views, item: WorknodeId) -> ExportedView:
@@ -93,6 +94,8 @@ def _with_input(context: Context, views: Views, item: WorknodeId) -> ExportedVie
     view = exported_view(context, views, item)
     if (text := input_of(replica, item)) is not None:
         view["input"] = redacted(replica, value_or_text(text))
+        if details := input_details(replica, item):
+            view["input_details"] = details
     return view
 
 

@@ -76,8 +76,9 @@ def _restart_writes(
         mailboxes = mailboxes_of(context, task)
         position = position_at(replica, task, args["start"])
         start_name = os.urandom(6).hex()
+        details = args["input_details"] or ""
         writes = [
-            *creation_writes(replica.store, successor, start_name, text),
+            *creation_writes(replica.store, successor, start_name, text, details),
             position_write(
                 successor.id, start_name, mailboxes.advanced(position, args["taken"].split())
             ),

@@ -23,6 +23,7 @@ What workers and landers call, mostly without a command of its own:
 - `workers`: the claims and runs of `mesh work`.
 - `programs`: the SDK's loops, inputs and results.
 - `steps`: the steps and confirmations of Python runs.
+- `details`: the argument with which the SDK sends a typed value's details. It has no family.
 - `landing`: a task's commits and the merge queue. Its family includes the next two modules.
 - `landing_policy`: who may land, and whether a delivery may be pushed.
 - `pull_requests`: the calls of `--pull-request` and `--issues`.

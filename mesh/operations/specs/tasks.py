@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
+from mesh.operations.specs.details import details_argument
 from mesh.operations.specs.tree import ARCHIVE, BRIEF, FILTERS, UPDATE, WORKNODES_MAX
 
 _HELD: Final = (4, "another agent has claimed it")
@@ -294,6 +295,7 @@ _DONE: Final = Operation(
             is_cli_argument=False,
             help="Have programs read a claimed task's result back as JSON, or as this exact text.",
         ),
+        details_argument("result_details"),
         _SUBTASKS,
         Argument(
             "met",

@@ -10,6 +10,5 @@ step is an ordinary `task.step`. So retries, budgets, reports and replays need n
 - `options` has what a declaration and a call may set.
 - `submissions` creates a handler's tasks, for a session or as a step of a task.
 - `invocations` calls a handler's functions for a claimed task.
-- `shapes` checks inputs and results against their types.
 - `declared_steps` has `mesh.step`.
 """

@@ -6,6 +6,7 @@ import inspect
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, partial, wraps
 from itertools import count
 from types import NoneType
@@ -15,14 +16,16 @@ import anyio
 from attrs import evolve
 
 from crdt.classes import frozen
-from mesh.api.sdk.app.shapes import hint_of
 from mesh.api.sdk.app.step_names import Namer
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
+from mesh.api.sdk.replay.returns import result_name
 from mesh.api.sdk.replay.scopes import SCOPE
 from mesh.api.sdk.step_bodies import BODIES, ONCE, Once
+from mesh.api.sdk.typed.annotations import Unresolved, hint_of, namespace_of
+from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
 from mesh.core.errors import Mistake, UsageError
@@ -153,6 +156,10 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
     outside_tasks = with_tries(tries)
     body = outside_tasks
     returns = cache(partial(hint_of, function, "return"))
+    converter = cache(partial(_converter_of, function))
+    # The annotation may name a class that is defined later. The first call then checks it.
+    with suppress(Unresolved):
+        _converter_of(function)
     is_once = tries.no_effect is not None
     if is_once:
         # In a task, each try needs its own call ticket. So `step_once` makes the retries, and the
@@ -168,18 +175,26 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
             if is_once:
                 _refuse_stray_call(function.__name__)
             return outside_tasks(*args, **kwargs)
-        kind = None if returns() in (Any, NoneType) else returns()
         try:
             step_name = namer.name_of(args, kwargs)
         except Mistake as error:
             # An earlier run may have paid, so the handler must not go on in another way.
             task._steps.checks.refuse(error)  # noqa: SLF001 - hidden only from programs
-        return task.step(step_name, partial(body, *args, **kwargs), returns=kind)
+        return task.step(step_name, partial(body, *args, **kwargs), returns=converter())
 
     BODIES[call] = body
     if is_async:
         _mark_as_async(call)
     return call
+
+
+def _converter_of(function: Callable[..., Any]) -> Converter | None:
+    """Return the converter of a step's results. Raises UsageError if none could arrive."""
+    if (kind := hint_of(function, "return")) in (Any, NoneType):
+        return None
+    converter = Converter(kind, Role.STEP, namespace_of(function))
+    converter.check(result_name(function.__name__))
+    return converter
 
 
 def _check_function(function: object, tries: _Tries) -> None:

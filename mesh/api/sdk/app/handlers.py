@@ -24,12 +24,15 @@ from typing import (
 
 from crdt.classes import frozen
 from mesh.api.sdk.app.options import Declared, Options, check_title, fields_of_task, refuse_unknown
-from mesh.api.sdk.app.shapes import decoded, hint_of
-from mesh.api.sdk.app.submissions import Submission, in_session
+from mesh.api.sdk.app.submissions import Submission, in_session, typed_result
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.documents import Named, Worknode, name_of
 from mesh.api.sdk.errors import TaskFailed
+from mesh.api.sdk.results import details_of, end_of, value_of
 from mesh.api.sdk.session import Session
+from mesh.api.sdk.signatures import signature_of
+from mesh.api.sdk.typed.annotations import hint_of, namespace_of
+from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.work import BlockingTask, Task
 from mesh.core.errors import UsageError
 from mesh.core.handler_names import checked_name, skill_of
@@ -68,6 +71,13 @@ class Types(NamedTuple):
     result: Any
 
 
+class Converters(NamedTuple):
+    """What sends and receives the values of a handler's `Types`."""
+
+    input: Converter
+    result: Converter
+
+
 class Handler(Generic[_I, _R]):
     """
     A kind of task, with the types of its input and its result. `@app.handler` makes one.
@@ -101,6 +111,7 @@ class Handler(Generic[_I, _R]):
         self.function: Callable[..., Any] | None = None
         self.hook: Callable[..., Any] | None = None
         self._types: Types | None = None
+        self._converters: Converters | None = None
         app.handlers[name] = self
 
     def __repr__(self) -> str:
@@ -119,10 +130,25 @@ class Handler(Generic[_I, _R]):
         if declared := get_args(getattr(self, "__orig_class__", None)):
             self._types = Types(*declared)
         elif (function := self.function) is not None:
-            _, *inputs = inspect.signature(function).parameters
+            _, *inputs = signature_of(function).parameters
             takes = hint_of(function, inputs[0]) if inputs else None
             self._types = Types(takes, hint_of(function, "return"))
         return self._types or Types(Any, Any)
+
+    @property
+    def converters(self) -> Converters:
+        """The converters of its `types`."""
+        if self._converters is not None:
+            return self._converters
+        types = self.types
+        namespace = namespace_of(self.function)
+        converters = Converters(
+            Converter(types.input, Role.INPUT, namespace),
+            Converter(types.result, Role.RESULT, namespace),
+        )
+        if self._types is not None:
+            self._converters = converters
+        return converters
 
     # -- the worker's code ----------------------------------------------------------------------
 
@@ -294,8 +320,8 @@ class Handler(Generic[_I, _R]):
                     f"task {view.short} is no task of handler {self.name}",
                     hint="use its own handler's result(), or m.result()",
                 )
-            value = await session.result(view, timeout_s)
-            return decoded(value, self.types.result, f"the result of {self.name}")
+            end = await end_of(session.state.waits, view.id, timeout_s)
+            return typed_result(self, value_of(end), details_of(end))
 
         return in_session(m, result)
 
@@ -325,7 +351,7 @@ def _takes(function: Callable[..., Any], *counts: int) -> bool:
     """Whether *function* has one of these numbers of parameters, and is no generator."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         return False
-    parameters = inspect.signature(function).parameters.values()
+    parameters = signature_of(function).parameters.values()
     are_positional = all(it.kind <= it.POSITIONAL_OR_KEYWORD for it in parameters)
     return are_positional and len(parameters) in counts
 

@@ -10,12 +10,12 @@ from typing import Any
 
 from mesh.api.sdk.app.handlers import Failure, Handler
 from mesh.api.sdk.app.options import fields_of_task
-from mesh.api.sdk.app.shapes import decoded, encoded
 from mesh.api.sdk.documents import pairs
 from mesh.api.sdk.errors import Fail
-from mesh.api.sdk.values import FormlessResult
+from mesh.api.sdk.signatures import signature_of
+from mesh.api.sdk.values import Changed, FormlessResult, Packed
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
-from mesh.core.errors import Precondition, UsageError
+from mesh.core.errors import Mistake, Precondition, UsageError
 from mesh.core.handler_names import ON_FAILURE, names_in
 
 Invocation = Callable[[Any], Any]
@@ -52,9 +52,9 @@ def _is_async(function: Callable[..., Any]) -> bool:
     return any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
 
 
-def _input(plain: Any, handler: Handler[Any, Any]) -> Any:
+def _input(plain: Any, details: str, handler: Handler[Any, Any]) -> Any:
     try:
-        return decoded(plain, handler.types.input, f"the input of {handler.name}")
+        return handler.converters.input.unpack(plain, details, f"the input of {handler.name}")
     except UsageError as error:
         raise Fail(error.message) from None
 
@@ -66,8 +66,9 @@ class _HandlerCall:
         self._handler = handler
         self._function = function
         # Reading the types now lets a wrong annotation stop the worker, and not each task.
-        self._types = handler.types
-        self._takes_input = len(inspect.signature(function).parameters) == 2
+        self._converters = handler.converters
+        self._converters.result.check(f"the result of {handler.name}")
+        self._takes_input = len(signature_of(function).parameters) == 2
 
     async def call_async(self, task: Task) -> Any:
         if "handler" not in task:
@@ -83,21 +84,29 @@ class _HandlerCall:
         """Give a task from the command line or HTTP what `submit` would have given it."""
         fields = pairs(fields_of_task(self._handler.options))
         await _ask(task, "app_adopt", node=task.id, handler=self._handler.name, set=fields)
+        if task.get("has_input"):
+            # An import has details, but its claim does not bring them.
+            task._input_details = await _details_of(task, task.id)  # noqa: SLF001 - hidden only from programs
 
     def _arguments(self, task: ClaimedTask) -> list[Any]:
-        task._plain_input = self._next_input  # noqa: SLF001 - hidden only from programs
-        return [task, _input(task.input, self._handler)] if self._takes_input else [task]
+        task._pack_input = self._next_input  # noqa: SLF001 - hidden only from programs
+        if not self._takes_input:
+            return [task]
+        return [task, _input(task.input, task._input_details, self._handler)]  # noqa: SLF001 - likewise
 
-    def _next_input(self, value: object) -> Any:
+    def _next_input(self, value: object) -> Packed:
         try:
-            return encoded(value, self._types.input, "the input of task.restart", is_exact=True)
+            return self._converters.input.pack(value, "the input of task.restart")
         except UsageError as error:
             raise Fail(error.message) from None
 
-    def _result(self, task: ClaimedTask, value: object) -> Any:
+    def _result(self, task: ClaimedTask, value: object) -> Packed:
         try:
             value = task.result if value is None else value
-            return encoded(value, self._types.result, f"the result of {self._handler.name}")
+            return self._converters.result.pack(value, f"the result of {self._handler.name}")
+        except Changed as error:
+            # The work is done, so failing the task could undo it through `on_failure`.
+            raise Mistake(error.message, hint=error.hint) from None
         except UsageError as error:
             raise Fail(error.message) from FormlessResult(error.message)
 
@@ -144,7 +153,12 @@ class _HookCall:
 
     async def _input_of(self, task: ClaimedTask, failed: str) -> Any:
         text = await _ask(task, "values_input", node=failed)
-        return _input(json.loads(text or "null"), self._handler)
+        return _input(json.loads(text or "null"), await _details_of(task, failed), self._handler)
+
+
+async def _details_of(task: ClaimedTask, node: str) -> str:
+    """Return the details of the input of the task *node*."""
+    return str(await _ask(task, "values_input", node=node, details=True))
 
 
 async def _ask(task: ClaimedTask, operation: str, **arguments: Any) -> Any:

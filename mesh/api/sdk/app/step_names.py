@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -16,6 +15,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.step_bodies import OnceName
 from mesh.core.errors import Mistake, UsageError
 
@@ -30,7 +30,7 @@ class Namer:
 
     def __init__(self, function: Callable[..., Any], name: str | None, *, is_once: bool) -> None:
         self._function = function.__name__
-        self._signature = inspect.signature(function)
+        self._signature = signature_of(function)
         self._template = name or function.__name__
         self._is_once = is_once
         try:

@@ -8,17 +8,15 @@ own methods do, and otherwise that coroutine's result.
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.api.sdk.app.options import Limits, Options, fields_of_task, refuse_unknown
-from mesh.api.sdk.app.shapes import decoded, encoded
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.documents import name_of, pairs
-from mesh.api.sdk.errors import TaskFailed, error_of
+from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.mapping import (
     BATCH_CHARACTERS,
@@ -27,12 +25,14 @@ from mesh.api.sdk.mapping import (
     Map,
     check_inputs,
     keys_by_value,
+    result_details,
     title_of,
 )
+from mesh.api.sdk.results import details_of, end_of, value_of
 from mesh.api.sdk.run import CURRENT
 from mesh.api.sdk.session import Session
-from mesh.api.sdk.step_maps import Children
-from mesh.api.sdk.values import tenant_and_lock
+from mesh.api.sdk.step_maps import Children, with_types
+from mesh.api.sdk.values import Packed, tenant_and_lock
 from mesh.api.sdk.verbs import absolute_paths
 from mesh.api.sdk.work import ClaimedTask
 from mesh.core.errors import Conflict, UsageError
@@ -51,6 +51,18 @@ def in_session(m: object, call: Callable[[Session], Coroutine[Any, Any, Any]]) -
         return call(m)
     hint = "pass task.mesh" if isinstance(m, ClaimedTask) else "pass what mesh.connect() gives"
     raise UsageError(f"the first argument is a {type(m).__name__}, and no session", hint=hint)
+
+
+def typed_result(handler: Handler[Any, Any], plain: Any, details: str) -> Any:
+    return handler.converters.result.unpack(plain, details, f"the result of {handler.name}")
+
+
+def _input_arguments(packed: Packed) -> dict[str, Any]:
+    """Return the arguments of `create` and `schedule` for an input."""
+    if packed.plain is None:
+        return {}
+    details = {"input_details": packed.details} if packed.details else {}
+    return {**masked({"input": packed.text}), **details}
 
 
 class Submission:
@@ -90,18 +102,12 @@ class Submission:
         if files := absolute_paths(options.get("attach", ())):
             self._arguments["attach"] = files
 
-    def _plain(self, value: object, what: str = "the input") -> Any:
-        what = f"{what} of {self._handler.name}"
-        return encoded(value, self._handler.types.input, what, is_exact=True)
+    def _packed(self, value: object, what: str = "the input") -> Packed:
+        return self._handler.converters.input.pack(value, f"{what} of {self._handler.name}")
 
-    def _each_plain(self, values: Iterable[object]) -> list[Any]:
+    def _each_packed(self, values: Iterable[object]) -> list[Packed]:
         check_inputs(values)
-        return [self._plain(value, f"input {index}") for index, value in enumerate(values)]
-
-    def _typed(self, result: Any) -> Any:
-        if isinstance(result, TaskFailed):
-            return result
-        return decoded(result, self._handler.types.result, f"the result of {self._handler.name}")
+        return [self._packed(value, f"input {index}") for index, value in enumerate(values)]
 
     @property
     def _step_name(self) -> str:
@@ -119,12 +125,12 @@ class Submission:
     # -- without waiting ------------------------------------------------------------------------
 
     def submit(self, value: object) -> Any:
-        return self._submit([self._plain(value)], is_single=True)
+        return self._submit([self._packed(value)], is_single=True)
 
     def submit_many(self, values: Iterable[object]) -> Any:
-        return self._submit(self._each_plain(values), is_single=False)
+        return self._submit(self._each_packed(values), is_single=False)
 
-    def _submit(self, inputs: list[Any], *, is_single: bool) -> Any:
+    def _submit(self, inputs: list[Packed], *, is_single: bool) -> Any:
         by = self._by
         key_of = self._given_keys(is_single=is_single)
 
@@ -136,13 +142,14 @@ class Submission:
         if not isinstance(by, ClaimedTask):
             return in_session(by, create)
         name = f"submit {self._step_name}"
-        step = by._own_step(name, inputs, partial(create, by.session), span="handler.submit")  # noqa: SLF001 - hidden only from programs
+        plain = [it.plain for it in inputs]
+        step = by._own_step(name, plain, partial(create, by.session), span="handler.submit")  # noqa: SLF001 - hidden only from programs
         return by._perform(step)  # noqa: SLF001 - likewise
 
     async def _create(
         self,
         session: Session,
-        inputs: list[Any],
+        inputs: list[Packed],
         key_of: _KeyOf | None,
         *,
         is_awaited: bool = False,
@@ -170,21 +177,21 @@ class Submission:
         return ids
 
     def _requests(
-        self, inputs: list[Any], under: str, key_of: _KeyOf | None
+        self, inputs: list[Packed], under: str, key_of: _KeyOf | None
     ) -> Iterator[list[Any]]:
         tasks: list[Any] = []
         characters = 0
-        for plain in inputs:
-            text = json.dumps(plain, ensure_ascii=False)
-            if tasks and (len(tasks) >= BATCH_TASKS or characters + len(text) > BATCH_CHARACTERS):
+        for packed in inputs:
+            size = len(packed.text) + len(packed.details)
+            if tasks and (len(tasks) >= BATCH_TASKS or characters + size > BATCH_CHARACTERS):
                 yield tasks
                 tasks = []
                 characters = 0
-            more = {} if plain is None else masked({"input": text})
+            more = _input_arguments(packed)
             title = title_of(f"{self._handler.name} {more.get('input', '')}")
-            keyed = {} if key_of is None else {"key": key_of(text)}
+            keyed = {} if key_of is None else {"key": key_of(packed.text)}
             tasks.append([title, {**self._arguments, **more, **keyed, "under": under}])
-            characters += len(text)
+            characters += size
         if tasks:
             yield tasks
 
@@ -192,64 +199,70 @@ class Submission:
 
     def run(self, value: object) -> Any:
         by = self._by
-        inputs = [self._plain(value)]
+        inputs = [self._packed(value)]
         key_of = self._given_keys(is_single=True)
         if isinstance(by, ClaimedTask):
             gather = self._as_step(by, inputs, key_of, return_exceptions=False)
 
             async def only_result() -> Any:
-                return self._typed((await gather())[0])
+                return (await gather())[0]
 
             return by._perform(only_result)  # noqa: SLF001 - hidden only from programs
 
         async def run(session: Session) -> Any:
             [task] = await self._create(session, inputs, key_of, is_awaited=True)
-            return self._typed(await session.result(task))
+            end = await end_of(session.state.waits, task, None)
+            return typed_result(self._handler, value_of(end), details_of(end))
 
         return in_session(by, run)
 
     def map(self, values: Iterable[object], *, return_exceptions: bool) -> Any:
         by = self._by
-        inputs = self._each_plain(values)
+        inputs = self._each_packed(values)
         key_of = self._given_keys(is_single=False)
-
-        async def results(gather: Callable[[], Awaitable[list[Any]]]) -> list[Any]:
-            return list(map(self._typed, await gather()))
 
         if isinstance(by, ClaimedTask):
             gather = self._as_step(by, inputs, key_of, return_exceptions=return_exceptions)
-            return by._perform(partial(results, gather))  # noqa: SLF001 - hidden only from programs
+            return by._perform(gather)  # noqa: SLF001 - hidden only from programs
 
         async def outcomes(session: Session) -> list[Any]:
             under = await self._parent(session)
             state = session.state
+            plain = [it.plain for it in inputs]
             batch = Batch(
-                state.waits, state.link, inputs, under, self._key, options=self._arguments,
-                name=self._handler.name,
+                state.waits, state.link, plain, under, self._key, options=self._arguments,
+                name=self._handler.name, details=[it.details for it in inputs],
                 key_of=key_of or keys_by_value(f"submit:{os.urandom(12).hex()}"),
             )  # fmt: skip
-            ended = sorted([it async for it in Map(batch, inputs)], key=lambda it: it.index)
-            return [it.result_or_error() if return_exceptions else it.result for it in ended]
+            ended = sorted([it async for it in Map(batch, plain)], key=lambda it: it.index)
+            results = [it.result_or_error() if return_exceptions else it.result for it in ended]
+            return with_types(results, result_details(ended), partial(typed_result, self._handler))
 
-        return in_session(by, lambda session: results(partial(outcomes, session)))
+        return in_session(by, outcomes)
 
     def _as_step(
-        self, by: ClaimedTask, inputs: list[Any], key_of: _KeyOf | None, *, return_exceptions: bool
+        self,
+        by: ClaimedTask,
+        inputs: list[Packed],
+        key_of: _KeyOf | None,
+        *,
+        return_exceptions: bool,
     ) -> Callable[[], Awaitable[list[Any]]]:
         children = Children(
-            inputs,
+            [it.plain for it in inputs],
             partial(self._parent, by.session),
             self._arguments,
             return_exceptions=return_exceptions,
             key_of=key_of,
+            details=[it.details for it in inputs],
+            typed=partial(typed_result, self._handler),
         )
         return by._mapping_to(self._step_name, children)  # noqa: SLF001 - hidden only from programs
 
     # -- on a schedule --------------------------------------------------------------------------
 
     def schedule(self, cron: str, value: object, timezone: str | None, *, overlap: bool) -> Any:
-        plain = self._plain(value)
-        given = {} if plain is None else masked({"input": json.dumps(plain, ensure_ascii=False)})
+        given = _input_arguments(self._packed(value))
 
         async def schedule(session: Session) -> str:
             under = await self._parent(session)

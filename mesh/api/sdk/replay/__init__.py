@@ -16,8 +16,7 @@ Matching a call:
 
 Answering it:
 
-- `returns` converts a result to the class in `returns=`, and `defaults` lets that class keep a
-  default that does not fit its field's type.
+- `returns` finds the converter for the declared type of a result.
 - `catches` decides which errors later runs get again.
 - `patches` decides whether a task is past a call of `task.patched`.
 - `receipts` decides which messages count as taken, after a `receive` was cancelled.

@@ -16,7 +16,7 @@ from capability.ops import NS_SELF
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.parsed import ParsedList
-from mesh.worknode.inputs import INPUT, split_text
+from mesh.worknode.inputs import INPUT, INPUT_DETAILS, split_text
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.schema import Field
@@ -132,6 +132,8 @@ def _item(view: _View, parent: str) -> Item:
         item.fields.setdefault("created_at", _milliseconds(view["created"]["at"]))
     if "input" in view:
         item.fields |= split_text(INPUT, _input_text(view["input"]))
+        if isinstance(details := view.get("input_details"), str):
+            item.fields[INPUT_DETAILS] = details
     item.links += _links(fields, _DEPENDENCIES)
     return item
 

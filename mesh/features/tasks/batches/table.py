@@ -164,7 +164,7 @@ async def _rows(
 def _row(context: Context, index: Index, task: WorknodeId) -> table_formats.Row:
     replica = context.node.replica
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
-    text, is_json = whole_result(replica, task) if stage is Stage.DONE else (None, False)
+    text, is_json = whole_result(replica, task)[:2] if stage is Stage.DONE else (None, False)
     row = table_formats.Row(
         id=id_text(task),
         stage=stage,

@@ -200,7 +200,7 @@ async def _report(
 ) -> WorknodeId | None:
     """Complete or deliver a task, or let it wait for its subtasks. Return a delivery's check."""
     text = args["result"]
-    marks = mark_writes(context, task_id, text, args["result_type"])
+    marks = mark_writes(context, task_id, text, args["result_type"], args["result_details"])
     is_final = not (_open_subtasks(context, task_id) or needs_delivery(context, task_id))
     if is_final and (not marks or may_mark_with_result(context, task_id)):
         await _complete(context, task_id, text, args["offline"], *marks)

@@ -31,6 +31,8 @@ LINE_BYTES_MAX: Final = 1_024
 #: A hidden log of `ATTEMPT MARK` records, where the mark gives the type of a result. A record
 #: applies only to an attempt of the node that wrote the record.
 _MARKS: Final = "_result_marks"
+#: Begins a further record in that log, which has the details of a typed result.
+_DETAILS: Final = "details "
 #: The fields of a document's text: `body`, `body_2`, `body_3` …
 BODY: Final = "body"
 #: A progress line, which makes a poor title for a result.
@@ -73,13 +75,21 @@ def _is_inline(text: str) -> bool:
 
 
 def mark_writes(
-    context: Context, task_id: WorknodeId, text: str | None, result_type: str | None
+    context: Context,
+    task_id: WorknodeId,
+    text: str | None,
+    result_type: str | None,
+    details: str | None,
 ) -> list[Write]:
-    """Return the write that records the type of the result that the caller is about to report."""
+    """Return the writes that record the type of the result that the caller is about to report."""
     replica = context.node.replica
     mark = result_mark(text, result_type, is_stripped=_is_inline(text or ""))
-    claim = mark and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
-    return [Append(task_id, NS_WORK, _MARKS, f"{claim.attempt} {mark}")] if claim else []
+    # The details come first, since a node of 0.11.0 reads only an attempt's last record.
+    marks = [it for it in (details and _DETAILS + details, mark) if it]
+    claim = marks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
+    if not claim:
+        return []
+    return [Append(task_id, NS_WORK, _MARKS, f"{claim.attempt} {it}") for it in marks]
 
 
 def may_mark_with_result(context: Context, task_id: WorknodeId) -> bool:
@@ -110,17 +120,21 @@ def _imported_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None,
     return restored_result(text, mark if isinstance(mark, str) else None)
 
 
-def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
-    """Return the text of a task's accepted result, and whether it is JSON."""
+def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool, str]:
+    """Return the text of a task's accepted result, whether it is JSON, and its details."""
     if (result := replica.store.task_state(task_id).result) is None:
-        return _imported_result(replica, task_id)
+        return *_imported_result(replica, task_id), ""
     value = stored_result(replica, task_id, result)
     if (document := node_of(value)) is not None:
         value = joined_text(replica, document, BODY)
     claim = claim_for_result(replica, task_id, result)
     mark = None
+    details = ""
     for _, author, record in log(replica, task_id, NS_WORK, _MARKS):
         attempt, rest = str(record).partition(" ")[::2]
         if (author, attempt) == (replica.author_of(claim.at), str(claim.attempt)):
-            mark = rest
-    return restored_result(value if isinstance(value, str) else None, mark)
+            if rest.startswith(_DETAILS):
+                details = rest.removeprefix(_DETAILS)
+            else:
+                mark = rest
+    return *restored_result(value if isinstance(value, str) else None, mark), details

@@ -1,4 +1,4 @@
-"""`returns=` accepts a field's own default, and no other value of the wrong type."""
+"""A field may have its own default, and no other value of the wrong type."""
 
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -9,7 +9,8 @@ import pydantic
 import pytest
 
 import mesh
-from mesh.api.sdk.replay.returns import changed_part, restored, text_for
+from mesh.api.sdk.typed.converter import Role
+from tests.mesh.api.sdk.typed.trips import arrival, loaded
 
 T = TypeVar("T")
 
@@ -68,12 +69,11 @@ class Outer(pydantic.BaseModel):
     ],
 )
 def test_a_field_may_have_its_own_default(value, kind):
-    read = restored(text_for(value, kind, "read"), kind, "read")
-    assert (read, changed_part(value, read)) == (value, None)
+    assert [arrival(kind, value, role) for role in Role] == [value] * len(Role)
 
 
 def test_a_default_that_fits_is_still_converted():
-    assert type(restored('{"rate": 0}', Verdict, "read").rate) is Decimal
+    assert type(loaded(Verdict, '{"rate": 0}', Role.CONVERSION).rate) is Decimal
 
 
 @pytest.mark.parametrize(
@@ -88,4 +88,4 @@ def test_a_default_that_fits_is_still_converted():
 )
 def test_another_value_of_the_wrong_type_is_refused(text, kind):
     with pytest.raises(mesh.UsageError, match="does not fit"):
-        restored(text, kind, "read")
+        loaded(kind, text, Role.CONVERSION)

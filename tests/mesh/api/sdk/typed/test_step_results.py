@@ -10,9 +10,11 @@ import pydantic
 import pytest
 
 import mesh
-from mesh.api.sdk.replay.returns import changed_part, restored, text_for
+from mesh.api.sdk.typed.converter import Converter, Role
+from mesh.api.sdk.values import result_json
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.stepping import PLAN, Pair, serve
+from tests.mesh.api.sdk.typed.trips import arrival, loaded
 
 
 @dataclass
@@ -41,6 +43,10 @@ class Login(pydantic.BaseModel):
     key: pydantic.SecretStr
 
 
+class Reply(pydantic.BaseModel):
+    raw: str = pydantic.Field("", exclude=True)
+
+
 class Order(pydantic.BaseModel, extra="forbid"):
     price: int = pydantic.Field(alias="Price")
 
@@ -50,7 +56,11 @@ class Order(pydantic.BaseModel, extra="forbid"):
 
 
 def through(value, kind):
-    return restored(text_for(value, kind, "read"), kind, "read")
+    return arrival(kind, value, Role.CONVERSION)
+
+
+def change_of(value, kind):
+    return Converter(kind, Role.CONVERSION).pack_step(value, "it")[1]
 
 
 def rejected_draft():
@@ -64,8 +74,8 @@ def rejected_draft():
     [
         ({"is_approved": "false"}, Refund, "'false' is no bool"),
         ("no", bool, "'no' is no bool"),
-        (Refund(amount=29.99), Refund, "29.99 is no whole number"),
-        ([Refund(email=None)], list[Refund], "None is no text"),
+        (Refund(amount=29.99), Refund, "29.99 is no int"),
+        ([Refund(email=None)], list[Refund], "None is no str"),
     ],
 )
 def test_a_conversion_that_is_surely_wrong_is_refused(value, kind, words):
@@ -76,15 +86,16 @@ def test_a_conversion_that_is_surely_wrong_is_refused(value, kind, words):
 @pytest.mark.parametrize(
     ("value", "kind", "place"),
     [
-        (rejected_draft(), Draft, "is_approved"),
-        (Price(3), Price, "cents"),
+        (Reply(raw="all of it"), Reply, "raw cannot be restored"),
+        ({"cents": 3}, Price, "cents"),
+        (Price(3), Refund, "was a Price"),
         ({"amount": "30"}, Refund, "amount"),
         ({"currency": "EUR"}, Refund, "currency"),
         ([Login(key="hunter2")], list[Login], "key"),
     ],
 )
 def test_any_other_change_is_named(value, kind, place):
-    assert place in changed_part(value, through(value, kind))
+    assert place in change_of(value, kind).message
 
 
 @pytest.mark.parametrize(
@@ -99,11 +110,52 @@ def test_any_other_change_is_named(value, kind, place):
     ],
 )
 def test_the_same_value_in_another_form_is_no_change(value, kind):
-    assert changed_part(value, through(value, kind)) is None
+    assert change_of(value, kind) is None
 
 
 def test_a_result_without_returns_keeps_its_computed_fields():
-    assert through(Order(Price=3), None) == {"price": 3, "doubled": 6}
+    assert result_json(Order(Price=3), "it") == '{"price": 3, "doubled": 6}'
+
+
+@pytest.mark.parametrize("role", [Role.RESULT, Role.STEP, Role.CONVERSION])
+@pytest.mark.parametrize("value", [rejected_draft(), Price(3)])
+def test_a_field_keeps_the_value_that_its_class_would_replace(value, role):
+    assert arrival(type(value), value, role) == value
+
+
+def test_a_refused_result_is_kept_for_a_class_that_can_hold_it():
+    @dataclass
+    class Wider(Refund):
+        currency: str = ""
+
+    @dataclass
+    class Credit:
+        amount: int
+
+    value = {"currency": "EUR"}
+    with pytest.raises(mesh.UsageError, match="currency"):
+        arrival(Refund, value, Role.STEP)
+    assert arrival(Refund, value, Role.STEP, receiver=Wider) == Wider(currency="EUR")
+    with pytest.raises(mesh.UsageError, match="a Credit is no Refund"):
+        arrival(Refund, Credit(3), Role.STEP)
+    assert arrival(Refund, Credit(3), Role.STEP, receiver=Refund | Credit) == Credit(3)
+
+
+@pytest.mark.parametrize(
+    ("text", "kind", "value"),
+    [
+        (
+            '{"amount": "30", "email": 7, "is_approved": 1, "more": 2}',
+            Refund,
+            Refund(30, "7", True),
+        ),
+        ("1", float | int, 1),
+        ('"1.5"', Decimal | str, "1.5"),
+        ('{"1": [2]}', dict[int, set[int]], {1: {2}}),
+    ],
+)
+def test_a_result_that_an_earlier_release_has_stored_still_loads(text, kind, value):
+    assert repr(loaded(kind, text, Role.STEP)) == repr(value)
 
 
 @pytest.mark.full
@@ -117,14 +169,15 @@ def test_a_clients_response_is_read_back_although_its_class_does_not_list_a_valu
     )  # fmt: skip
     read = through(response, ChatCompletion)
     assert (read.choices[0].message.content, read.service_tier) == ("Hello", "on_demand")
-    assert changed_part(response, read) is None
+    assert change_of(response, ChatCompletion) is None
+    assert read.model_dump(exclude_unset=True) == response.model_dump(exclude_unset=True)
 
 
 @pytest.mark.integration
 def test_a_change_is_logged(m, jobs, caplog):
     task = m.create("Agent", under=jobs)
-    serve(m, lambda task: task.step("price", Price, 3, returns=Price).cents, task)
-    assert "['cents'] was 300, and is 30000" in caplog.text
+    serve(m, lambda task: task.step("price", dict, cents=3, returns=Price).cents, task)
+    assert "cents was 3, and is 300" in caplog.text
 
 
 @pytest.mark.slow

@@ -1,0 +1,126 @@
+"""
+What a value's JSON cannot say about it.
+
+Details form a tree like the value's, without the branches that need none. They hold only the names
+of classes, fields and zones. A dictionary's members are known by their positions, so that nothing
+in the details needs to be masked or erased.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping
+from datetime import datetime, time
+from typing import Any, Final, TypeAlias
+
+from mesh.core.errors import UsageError
+from mesh.core.json_values import DETAILS_BYTES_MAX, VALUE_BYTES_MAX
+
+Details: TypeAlias = Mapping[str, Any]
+#: A field's name, or any other member's position.
+Place: TypeAlias = str | int
+
+NO_DETAILS: Final[Details] = {}
+#: The name of a union's member, or of a subclass.
+TAG: Final = "as"
+#: The fields of a Pydantic model that were set, unless all were.
+SET_FIELDS: Final = "set"
+#: This field is assigned after its object is made, since the class would give it another value.
+ASSIGNED: Final = "assign"
+#: A step's result that its class could not hold. Each later run compares the two again.
+REFUSED: Final = "refused"
+#: The details of the members: by name, or else as a list.
+MEMBERS: Final = "in"
+_ZONE: Final = "zone"
+_FOLD: Final = "fold"
+
+#: Longer details are compressed. Those of a long list repeat themselves.
+_PLAIN_BYTES_MAX: Final = 1_000
+_EXPANDED_BYTES_MAX: Final = 8 * VALUE_BYTES_MAX
+
+
+def details_at(details: Details, place: Place) -> Details:
+    """Return the details of a member."""
+    if MEMBERS not in details:
+        return NO_DETAILS
+    members: list[Details] | dict[Place, Details] = details[MEMBERS]
+    if isinstance(members, dict):
+        return members.get(place, NO_DETAILS)
+    if isinstance(place, int) and place < len(members):
+        return members[place]
+    return NO_DETAILS
+
+
+def with_members(details: Details, members: Mapping[Any, Details]) -> Details:
+    """Return *details* with those of these *members* replaced. Their places are of one kind."""
+    if isinstance(next(iter(members)), str):
+        return {**details, MEMBERS: {**details.get(MEMBERS, {}), **members}}
+    count = max(len(details.get(MEMBERS, ())), max(members) + 1)
+    listed = [members.get(place) or details_at(details, place) for place in range(count)]
+    return {**details, MEMBERS: listed}
+
+
+# -- zones --------------------------------------------------------------------------------------
+
+
+def zone_name(value: datetime | time) -> str | None:
+    # In pytz, the name is called `zone`.
+    return getattr(value.tzinfo, "key", None) or getattr(value.tzinfo, "zone", None)
+
+
+def zone_details(value: datetime | time) -> dict[str, Any]:
+    """Return what the ISO form of *value* lacks. That form has only an offset."""
+    details: dict[str, Any] = {}
+    if name := zone_name(value):
+        details[_ZONE] = name
+    if value.fold:
+        details[_FOLD] = 1
+    return details
+
+
+def with_zone(value: Any, details: Details) -> Any:
+    """Return a time in the zone of its *details*, and any other value unchanged."""
+    if not isinstance(value, datetime | time):
+        return value
+    from zoneinfo import ZoneInfo  # noqa: PLC0415 - slow to import
+
+    zone = ZoneInfo(details[_ZONE]) if _ZONE in details else value.tzinfo
+    zoned = value.replace(tzinfo=zone, fold=details.get(_FOLD, 0))
+    if isinstance(value, datetime) and zoned.utcoffset() != value.utcoffset():
+        # This machine has other rules for the zone than the sender. The instant matters most.
+        return value.astimezone(zone)
+    return zoned
+
+
+# -- the stored text ----------------------------------------------------------------------------
+
+
+def details_text(details: Details, what: str) -> str:
+    """Return ASCII text, which is empty without details. The UsageError is about *what*."""
+    if not details:
+        return ""
+    text = json.dumps(details, separators=(",", ":"))
+    is_readable = len(text) <= _EXPANDED_BYTES_MAX
+    if len(text) > _PLAIN_BYTES_MAX:
+        text = base64.b64encode(zlib.compress(text.encode())).decode()
+    if len(text) > DETAILS_BYTES_MAX or not is_readable:
+        raise UsageError(
+            f"{what} has too many members whose class, zone or set fields differ",
+            hint="divide it, or attach it to the task as a file: m.attach(task, path)",
+        )
+    return text
+
+
+def details_in(text: str) -> Details:
+    """Read what `details_text` has returned. Raises UsageError if the text is damaged."""
+    if not text:
+        return NO_DETAILS
+    try:
+        if not text.startswith("{"):
+            compressed = base64.b64decode(text)
+            text = zlib.decompressobj().decompress(compressed, _EXPANDED_BYTES_MAX).decode()
+        return dict(json.loads(text))
+    except (ValueError, TypeError, RecursionError, zlib.error) as error:
+        raise UsageError(f"the details of a value are damaged: {error}") from None
