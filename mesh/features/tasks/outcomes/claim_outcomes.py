@@ -27,7 +27,6 @@ from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.parts import restarted_era
-from mesh.worknode.pruned import is_stub
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -51,9 +50,7 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
     if restarted_era(replica.store, task) is not None:
         return ClaimState.SUPERSEDED
-    # A claim that a pruning had not seen stands on the stub of a task that has long ended.
-    is_pruned = stage is None and is_stub(replica.store, task)
-    is_withdrawn = is_pruned or is_archived(replica.store, task) or stage is Stage.CANCELLED
+    is_withdrawn = is_archived(replica.store, task) or stage is Stage.CANCELLED
     if is_withdrawn or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN
     found = ClaimState.HELD if claim is state.holder else _ended_state(context, task, claim)
