@@ -25,6 +25,5 @@ def test_all_work_lands_below_a_rate(night):
 def test_a_node_that_ignores_the_rate_is_noticed(night, monkeypatch):
     for module in ("rates", "arbitration"):
         monkeypatch.setattr(f"mesh.features.tasks.claiming.{module}.rates_on", lambda *_: [])
-    monkeypatch.setattr("mesh.features.tasks.claiming.rates.rate_of", lambda *_: None)
     with pytest.raises(Violation, match=r"^a rate holds"):
         night.run()
