@@ -5,7 +5,7 @@ No rule but the plainest applies to them. So the backlog and the search index bu
 without the general rules, and most background services pass over them. Any other item is *notable*.
 
 The lists below allow fields, and forbid none. A new field therefore makes an item notable, which is
-slow but right. Whoever adds one must check the callers of `routine_kind`.
+slow but right. Before you add a field to them, read the callers of `routine_kind`.
 """
 
 from __future__ import annotations

@@ -4,32 +4,28 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from functools import lru_cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final
 
+from crdt.memo import memoized
 from mesh.api.sdk.typed.forms import in_order
 from mesh.api.sdk.values import class_fields, field_names
 
 COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
-_T = TypeVar("_T")
+#: The classes whose answers are remembered, since every member of every value asks. A guess.
+_CLASSES_MAX: Final = 1_024
 
 
-def _for_each_class(function: Callable[[type], _T]) -> Callable[[type], _T]:
-    """Remember the answers, since every member of every value asks."""
-    return cast("Callable[[type], _T]", lru_cache(maxsize=1_024)(function))
-
-
-@_for_each_class
+@memoized(_CLASSES_MAX)
 def is_model(cls: type) -> bool:
     return hasattr(cls, "model_validate_json")
 
 
-@_for_each_class
+@memoized(_CLASSES_MAX)
 def is_record(cls: type) -> bool:
     return is_model(cls) or field_names(cls) is not None
 
 
-@_for_each_class
+@memoized(_CLASSES_MAX)
 def without_arguments(cls: type) -> type:
     """Return a class without the type arguments that a Pydantic model has in it."""
     generic = getattr(cls, "__pydantic_generic_metadata__", None)
@@ -42,7 +38,7 @@ def members_of(value: Any) -> Mapping[Any, Any] | None:
     return None if reader is None else reader(value)
 
 
-@_for_each_class
+@memoized(_CLASSES_MAX)
 def _reader_of(cls: Any) -> Callable[[Any], Mapping[Any, Any] | None] | None:
     if issubclass(cls, set | frozenset):
         return lambda value: dict(enumerate(in_order(value)))
