@@ -12,7 +12,7 @@ from crdt.classes import frozen
 from mesh.core.errors import UsageError
 from mesh.triggers.cron import Firing, missed_firings
 from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
-from mesh.triggers.failures import ending_of, handlers_of
+from mesh.triggers.failures import ending_of
 from mesh.triggers.trigger import Trigger, read_trigger
 from mesh.worknode import declared
 from mesh.worknode.backlog import Backlog
@@ -57,11 +57,12 @@ def failure_cause(
 def is_hook_owed(replica: Readable, backlog: Backlog, task: WorknodeId, now_ms: int) -> bool:
     """Whether a trigger has yet to create the task of `on_failure` for *task*."""
     row = backlog.row(task)
-    for name in handlers_of(row) if row is not None else ():
-        for app in ancestors_of(replica.store, task):
-            trigger = read_trigger(replica, declared.trigger_id(app, name))
-            if trigger and (cause := failure_cause(backlog, trigger, task, now_ms)):
-                return bool(lacking_effects(replica, backlog, trigger, cause, now_ms)[0])
+    if row is None or not row.named_handler:
+        return False
+    for app in ancestors_of(replica.store, task):
+        trigger = read_trigger(replica, declared.trigger_id(app, row.named_handler))
+        if trigger and (cause := failure_cause(backlog, trigger, task, now_ms)):
+            return bool(lacking_effects(replica, backlog, trigger, cause, now_ms)[0])
     return False
 
 

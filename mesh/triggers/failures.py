@@ -14,11 +14,9 @@ from typing import NamedTuple
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.core.handler_names import names_in
 from mesh.worknode import stops
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.stage import Stage
-from mesh.worknode.task import Row
 from mesh.worknode.task_state import ENDED
 
 
@@ -36,11 +34,6 @@ class Ending(NamedTuple):
     cause: FailureCause
     at_ms: int
     swarm: WorknodeId | None = None
-
-
-def handlers_of(row: Row) -> list[str]:
-    """Return the handler whose `on_failure` covers a task, if there is one."""
-    return [row.handler] if row.handler else names_in(row.skills)[:1]
 
 
 def ending_of(backlog: Backlog, task: WorknodeId, now_ms: int) -> Ending | None:

@@ -25,7 +25,7 @@ from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.cron import next_firing
 from mesh.triggers.due import due_causes, failure_cause, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
-from mesh.triggers.failures import EndingSwarms, handlers_of
+from mesh.triggers.failures import EndingSwarms
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
@@ -219,10 +219,9 @@ class Triggers:
         row = backlog.row(task)
         if row is None or row.status == COMPLETED or (row.holder is not None and row.is_open):
             return
-        for name in handlers_of(row):
-            for trigger in by_handler.get(name, ()):
-                if trigger.place in ancestors_of(self.store, task):
-                    self._agenda.put((trigger.node, task), wall_ms)
+        for trigger in by_handler.get(row.named_handler, ()):
+            if trigger.place in ancestors_of(self.store, task):
+                self._agenda.put((trigger.node, task), wall_ms)
 
     def _note_work(self, trigger: Trigger, node: WorknodeId, wall_ms: int) -> None:
         if kind_of(self.store, node) in CLAIMABLE and not is_created_by(

@@ -1,18 +1,18 @@
 """
-Locks: sibling tasks with the same lock go on one at a time, each from its first claim to its end.
+Locks: tasks with the same lock go on one at a time, each from its first claim to its end.
 
 A lock is only a name in a hidden field of its tasks, since an item for each locked document or
 order would be too costly. Every node derives the same line of tasks for each lock, and the first
 task in that line holds the lock. Tasks that have begun come first, by their first claims, and the
-others follow in the order of their creation. Like `agents_max`, a lock is advice: machines that are
-apart each have a holder.
+others follow in the order of their creation. The holder is as urgent as any task behind it. Like
+`agents_max`, a lock is advice: machines that are apart each have a holder.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -27,9 +27,9 @@ LOCK: Final = "_lock"
 
 
 class Lock(NamedTuple):
-    """A lock. Only tasks with the same *parent* and the same *name* share it."""
+    """A lock. Its *scope* is the parent of its tasks, or the tenant or app of declared ones."""
 
-    parent: WorknodeId
+    scope: WorknodeId
     name: str
 
 
@@ -77,42 +77,69 @@ def _started_hlcs(store: Store, task: WorknodeId) -> list[int]:
     return [it.hlc for it in claims if not was_given_back(store.worknodes[task], state, it)]
 
 
+class Member(NamedTuple):
+    """A task's lock, its place in that line, and its urgency."""
+
+    lock: Lock
+    place: Place
+    urgency: int
+
+
 @define
 class Locks:
     """The tasks that hold or await each lock."""
 
-    _places: dict[WorknodeId, tuple[Lock, Place]] = field(factory=dict)
+    _members: dict[WorknodeId, Member] = field(factory=dict)
     _lines: dict[Lock, list[Place]] = field(factory=dict)
+    #: The tasks of each line again, the most urgent first.
+    _by_urgency: dict[Lock, list[tuple[int, WorknodeId]]] = field(factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self._places)
+        return bool(self._members)
 
     def __contains__(self, task: WorknodeId) -> bool:
-        return task in self._places
+        return task in self._members
 
     def holder(self, lock: Lock) -> WorknodeId | None:
         line = self._lines.get(lock)
         return line[0].task if line else None
 
+    def first_in_line(self, task: WorknodeId) -> WorknodeId | None:
+        """Return the holder of the lock in whose line *task* is; None if it is in no line."""
+        return self.holder(self._members[task].lock) if task in self._members else None
+
     def waits(self, task: WorknodeId) -> bool:
         """Whether *task* is in a line, and not the first."""
-        return task in self._places and self.holder(self._places[task][0]) != task
+        return task in self._members and self.first_in_line(task) != task
 
-    def place(self, task: WorknodeId, after: tuple[Lock, Place] | None) -> set[WorknodeId]:
+    def most_urgent_behind(self, task: WorknodeId) -> WorknodeId | None:
+        """Return the most urgent task that waits for the lock which *task* holds."""
+        if self.first_in_line(task) != task:
+            return None
+        ranked = self._by_urgency[self._members[task].lock]
+        return next((other for _, other in ranked if other != task), None)
+
+    def place(self, task: WorknodeId, after: Member | None) -> set[WorknodeId]:
         """Move a task into, within or out of a line. Return those whose `waits` may change."""
-        before = self._places.get(task)
+        before = self._members.get(task)
         if before == after:
             return set()
-        locks = {entry[0] for entry in (before, after) if entry is not None}
+        locks = {member.lock for member in (before, after) if member is not None}
         holders = {self.holder(lock) for lock in locks}
         if before is not None:
-            lock, place = self._places.pop(task)
-            line = self._lines[lock]
-            del line[bisect_left(line, place)]
-            if not line:
-                del self._lines[lock]
+            del self._members[task]
+            _remove(self._lines, before.lock, before.place)
+            _remove(self._by_urgency, before.lock, (before.urgency, task))
         if after is not None:
-            lock, place = self._places[task] = after
-            insort(self._lines.setdefault(lock, []), place)
+            self._members[task] = after
+            insort(self._lines.setdefault(after.lock, []), after.place)
+            insort(self._by_urgency.setdefault(after.lock, []), (after.urgency, task))
         holders ^= {self.holder(lock) for lock in locks}
         return {task, *filter(None, holders)}
+
+
+def _remove(lines: dict[Lock, list[Any]], lock: Lock, entry: tuple[Any, ...]) -> None:
+    line = lines[lock]
+    del line[bisect_left(line, entry)]
+    if not line:
+        del lines[lock]

@@ -21,6 +21,7 @@ def job(task, value): ...
         {"timeout": "soon"},
         {"retries": -1},
         {"agents_max": 0},
+        {"tenant_max": True},
         {"swarm": "a/b"},
         {"retries": 1, "set": {"max_retries": 2}},
     ],

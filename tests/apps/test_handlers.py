@@ -240,7 +240,7 @@ def test_a_handlers_swarm_limits_it_on_all_machines():
         running = []
         most = []
 
-        @shop.app.handler(agents_max=1)
+        @shop.app.handler(swarm="alone", agents_max=1)
         async def alone(task: mesh.Task, number: int) -> None:
             running.append(number)
             most.append(len(running))

@@ -62,7 +62,7 @@ def test_a_call_that_would_wait_for_its_own_lock_is_refused(shop):
 
 
 def test_a_handlers_swarm_is_refused_since_it_would_be_a_tenant(shop):
-    limited = shop.app.handler(name="limited", agents_max=2)(lambda task: None)
+    limited = shop.app.handler(name="limited", swarm="limited")(lambda task: None)
     shop.with_tenants()
 
     for call in (lambda: limited.submit(shop.m, None), lambda: shop.app.serve(shop.m)):

@@ -97,13 +97,14 @@ class Handler(Generic[_I, _R]):
                 f"the app {app.name} has two handlers named {name}",
                 hint="give one of them another name, as in @app.handler(name=…)",
             )
-        most = options.get("agents_max")
-        if most is not None and (type(most) is not int or most < 1):
-            raise UsageError(f"invalid agents_max: {most!r:.40}", hint="pass a number from 1")
-        self.swarm = options.get("swarm", None if most is None else name)
+        for option in ("agents_max", "tenant_max"):
+            most = options.get(option)
+            if most is not None and (type(most) is not int or most < 1):
+                raise UsageError(f"invalid {option}: {most!r:.40}", hint="pass a number from 1")
+        self.swarm = options.get("swarm")
         if self.swarm is not None:
             check_title(self.swarm, "swarm")
-        _refuse_other_limit(app, self.swarm, most)
+        _refuse_other_limit(app, self.swarm or name, options.get("agents_max"))
         fields_of_task(options)
         self.app = app
         self.name = name
@@ -356,12 +357,13 @@ def _takes(function: Callable[..., Any], *counts: int) -> bool:
     return are_positional and len(parameters) in counts
 
 
-def _refuse_other_limit(app: App, swarm: str | None, most: int | None) -> None:
+def _refuse_other_limit(app: App, swarm: str, most: int | None) -> None:
     """Refuse two values of `agents_max` for one swarm, since each would overwrite the other."""
     if most is None:
         return
     for other in app.handlers.values():
-        if other.swarm == swarm and (limit := other.options.get("agents_max")) not in {None, most}:
+        limit = other.options.get("agents_max")
+        if (other.swarm or other.name) == swarm and limit not in {None, most}:
             raise UsageError(
                 f"agents_max is {most}, but {other.name} has given the swarm {swarm} {limit}",
                 hint="give the handlers of one swarm the same limit, or each a swarm of its own",

@@ -30,12 +30,14 @@ class Declared(Limits, total=False):
 
     Attributes:
         swarm: The title of a swarm within the app's, for a budget or a rate of its own.
-        agents_max: How many of that swarm's tasks run at once, on all machines together.
+        agents_max: How many of its tasks, or of that swarm's, run at once on all machines.
+        tenant_max: How many of its tasks run at once in each tenant.
         tenant_budget: If false, its tasks are exempt from their tenant's budget and rate.
     """
 
     swarm: str
     agents_max: int
+    tenant_max: int
     tenant_budget: bool
 
 
@@ -46,7 +48,7 @@ class Options(Limits, total=False):
     Attributes:
         key: Makes the call idempotent among this handler's tasks of one tenant, for any caller.
         tenant: The tenant of the new task; by default, that of the calling task.
-        lock: Sibling tasks with the same lock run one at a time, each to its end.
+        lock: The tasks of an app, or of a tenant, with the same lock run one at a time.
         under: Another parent within the app's swarm.
         attach: Files that the task has before any worker starts.
     """
