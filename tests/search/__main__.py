@@ -20,6 +20,13 @@ from tests.search.shrinking import shrink
 
 TEXT_CHARACTERS_MAX = 400
 
+only_option = click.option(
+    "--only",
+    type=click.Choice(list(FEATURES)),
+    multiple=True,
+    help="Draw a short scenario with just this feature; may be repeated.",
+)
+
 
 @click.group()
 def main() -> None:
@@ -42,11 +49,12 @@ def main() -> None:
     multiple=True,
     help="Skip the seeds without it; may be repeated.",
 )
-def run(first: int, last: int, features: tuple[str, ...]) -> None:
+@only_option
+def run(first: int, last: int, features: tuple[str, ...], only: tuple[str, ...]) -> None:
     """Play the seeds from FIRST to LAST. Exit with 1 after a violation."""
     totals: Counter[str] = Counter()
     for seed in range(first, last + 1):
-        scenario = draw_scenario(seed)
+        scenario = draw_scenario(seed, only)
         if not all(feature in scenario["features"] for feature in features):
             continue
         outcome = play_in_child(scenario)
@@ -62,9 +70,10 @@ def run(first: int, last: int, features: tuple[str, ...]) -> None:
 @main.command()
 @click.argument("source", metavar="SCENARIO")
 @click.argument("key", required=False)
-def show(source: str, key: str | None) -> None:
+@only_option
+def show(source: str, key: str | None, only: tuple[str, ...]) -> None:
     """Play one scenario, and print its ledger, or the lines that concern the task KEY."""
-    scenario = _load(source)
+    scenario = _load(source, only)
     print(json.dumps(scenario))
     outcome = play_in_child(scenario)
     _print_ledger(outcome, key)
@@ -74,9 +83,10 @@ def show(source: str, key: str | None) -> None:
 @main.command("shrink")
 @click.argument("source", metavar="SCENARIO")
 @click.argument("checker")
-def shrink_command(source: str, checker: str) -> None:
+@only_option
+def shrink_command(source: str, checker: str, only: tuple[str, ...]) -> None:
     """Write the smallest scenario that still fails CHECKER into reports/search."""
-    scenario = _load(source)
+    scenario = _load(source, only)
 
     def fails(candidate: Scenario) -> bool:
         return any(name == checker for name, _ in play_in_child(candidate).violations)
@@ -90,8 +100,10 @@ def shrink_command(source: str, checker: str) -> None:
         print(f"{file}: {len(smaller['tasks'])} tasks, {len(smaller['events'])} events", flush=True)
 
 
-def _load(source: str) -> Scenario:
-    return draw_scenario(int(source)) if source.isdigit() else json.loads(Path(source).read_text())
+def _load(source: str, only: tuple[str, ...]) -> Scenario:
+    if source.isdigit():
+        return draw_scenario(int(source), only)
+    return json.loads(Path(source).read_text())
 
 
 def _print_ledger(outcome: Outcome, key: str | None) -> None:

@@ -13,8 +13,8 @@ OUTER = INNER | {"map": 1, "subtask": 0.7, "stumble": 0.4, "fail": 0.4}
 RESTART_WEIGHT = 4
 
 
-def draw_program(dice: Random, *, has_restarts: bool) -> Program:
-    return _draw(dice, OUTER, dice.randint(3, 7), has_restarts=has_restarts)
+def draw_program(dice: Random, lengths: tuple[int, int], *, has_restarts: bool) -> Program:
+    return _draw(dice, OUTER, dice.randint(*lengths), has_restarts=has_restarts)
 
 
 def draw_inner_program(dice: Random, *, has_restarts: bool = False) -> Program:

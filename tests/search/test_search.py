@@ -56,6 +56,11 @@ def test_a_scenario_is_json_that_its_seed_repeats():
         assert json.loads(json.dumps(draw_scenario(seed))) == draw_scenario(seed)
 
 
+def test_a_focused_scenario_has_just_its_features_and_what_they_need():
+    for seed in range(20):
+        assert set(draw_scenario(seed, ["Outage"])["features"]) == {"Majority", "Outage"}
+
+
 def test_the_slow_tier_has_every_feature():
     drawn = {name for seed in range(101, 401) for name in draw_scenario(seed)["features"]}
     assert drawn == set(FEATURES)
