@@ -18,6 +18,9 @@ UNKNOWN_OUTCOME: Final = (
     "This exclusive task was interrupted and may be partly or wholly done. "
     "Check its effects, then answer to run it again, or cancel it."
 )
+#: Why a run below a majority of hosts is stopped.
+UNCONFIRMED_STEP: Final = "too few of its swarm's hosts have stored its last step"
+UNCONFIRMED_END: Final = "too few of its swarm's hosts have answered before its end"
 #: How long an ephemeral machine hands over after a signal: within the 30 s that Kubernetes and
 #: Slurm allow by default.
 HANDOVER_S: Final = 20.0
@@ -55,7 +58,8 @@ class ClaimState(StrEnum):
     # The claim was ended by someone else.
     #: Another agent has taken or completed the task. A finished result is still worth delivering.
     SUPERSEDED = auto()
-    #: The task was cancelled, archived or reset, or has exceeded its `max_duration`.
+    #: The task was cancelled, archived or reset, or has exceeded its `max_duration`. Or a majority
+    #: of hosts decides about it, and has superseded the claim or not confirmed its end.
     WITHDRAWN = auto()
 
     @property

@@ -200,7 +200,7 @@ def test_a_failure_on_the_minority_undoes_nothing_that_the_majority_has_taken_ov
         app.cluster.start("a", shop.serve)
         app.until(lambda: len(app.calls) > 1, 35)
         app.sleep(3)
-        assert app.on("c").show(task).stage == "failed"
+        assert app.on("c").show(task).stage == "ready"
         app.cluster.heal()
         app.sleep(25)
         assert app.began() == ["charge", "charge", "pack", "ship"]

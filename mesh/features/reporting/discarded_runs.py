@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Final, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.core import step_keys
 from mesh.core.agent_steps import tag_drawn_by, without_drawn_tags
@@ -23,11 +24,13 @@ from mesh.features.reporting.repeat_advice import (
     DESPITE_SHARE,
     DESPITE_SHARE_BY_REGION,
 )
+from mesh.features.tasks.outcomes.results import result_text
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
+from mesh.worknode.hosts import majority_of
 from mesh.worknode.names import short_id
 from mesh.worknode.parts import place_of
 from mesh.worknode.steps import (
@@ -38,6 +41,7 @@ from mesh.worknode.steps import (
     steps_by_signer,
     waits_among,
 )
+from mesh.worknode.task import SHARE, WHEN_APART
 from mesh.worknode.task_state import FAILED, FREE, is_status_change
 from mesh.worknode.text import id_text, iso
 from mesh.worknode.view import kind_of
@@ -136,10 +140,36 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
         summaries = {result_summary(replica, it) for it in state.alternates}
         if summaries - {result_summary(replica, state.result)}:
             return f"a discarded run got another outcome of {_named([wait])}, and another result"
-    if machine := _failed_elsewhere(replica, task):
-        name = replica.label(machine) or machine.hex()[:8]
-        return f"it has failed on {name}, where a caller may have acted on that"
-    return None
+    return _failed_elsewhere(replica, task) or contradicted_end(replica, task)
+
+
+def contradicted_end(replica: Replica, task: WorknodeId) -> str | None:
+    """
+    Say how another run of a completed task has ended, if it differs and a majority was to decide.
+
+    Elsewhere two results are expected after a partition, and a model's seldom agree.
+    """
+    state = replica.store.task_state(task)
+    if state.result is None or len(state.claims) < 2 or not _is_below_majority(replica, task):
+        return None
+    kept = result_text(replica, task, state.result)
+    for other in state.alternates:
+        if result_text(replica, task, other) != kept:
+            name = _name_of(replica, replica.author_of(other.at))
+            return f"it got another result on {name}, where a caller may have acted on that"
+    return _failed_elsewhere(replica, task)
+
+
+def _is_below_majority(replica: Replica, task: WorknodeId) -> bool:
+    store = replica.store
+    return any(
+        majority_of(store, swarm) and store.value(swarm, NS_PLAIN, WHEN_APART) == SHARE
+        for swarm in lineage(store, task)[1:]
+    )
+
+
+def _name_of(replica: Replica, machine: NodeKey) -> str:
+    return replica.label(machine) or machine.hex()[:8]
 
 
 def _restarted_elsewhere(replica: Replica, task: WorknodeId) -> str | None:
@@ -203,8 +233,8 @@ def _first_other_outcome(replica: Replica, task: WorknodeId, steps: DividedSteps
     return min(others, key=lambda wait: wait.hlc, default=None)
 
 
-def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
-    """Return the machine that had given the task up, while another machine completed it."""
+def _failed_elsewhere(replica: Replica, task: WorknodeId) -> str | None:
+    """Say which machine had given the task up, while another machine completed it."""
     result = replica.store.task_state(task).result
     assert result is not None
     changes = filter(is_status_change, replica.store.worknodes[task].steps)
@@ -212,7 +242,9 @@ def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
     if last is None or last.value != FAILED:
         return None
     machine = replica.author_of(last.at)
-    return None if machine == replica.author_of(result.at) else machine
+    if machine == replica.author_of(result.at):
+        return None
+    return f"it has failed on {_name_of(replica, machine)}, where a caller may have acted on that"
 
 
 def _on_another_path(steps: list[Step], path: Iterable[Step], known: list[Step]) -> list[Step]:

@@ -16,6 +16,7 @@ from mesh.features.agents.run_ends import end_writes, recorded_ends
 from mesh.features.runs import worker_queue
 from mesh.features.runs.claim_status import finished_state
 from mesh.features.runs.worker_queue import WorkerClaim
+from mesh.features.tasks.outcomes.fencing import FENCED, fence_ends
 from mesh.features.tasks.outcomes.reruns import FILE_AWAY, FILE_DEFERRAL_S, rerun_writes
 from mesh.operations.args import WorkerFileAwayArgs, WorkerFinishArgs, WorkerNoteArgs
 from mesh.operations.arguments import check
@@ -62,8 +63,10 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
     _require_ending(args["calls"])
     wanted = _claim_arguments(context, args["next"]) if args["next"] else None
     await refresh_backlog(context.node, TimeSlices(context.node))
+    task = resolve_run(context.node.replica, args["node"])
+    if not FENCED.isdisjoint(dict(args["calls"])):
+        await fence_ends(context, [(task, args["attempt"])])
     async with context.node.one_entry():
-        task = resolve_run(context.node.replica, args["node"])
         is_held = finished_state(context, task, args["attempt"]) is ClaimState.HELD
         if is_held:
             await perform_all(context, args["calls"])

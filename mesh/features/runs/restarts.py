@@ -19,6 +19,7 @@ from mesh.features.agents.run_ends import end_writes
 from mesh.features.runs.messages import lock_of, mailboxes_of
 from mesh.features.tasks.claiming.hard_budgets import carrying_write
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.features.tasks.outcomes.fencing import fence_ends
 from mesh.operations.args import StepsRestartArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id
@@ -41,6 +42,7 @@ async def restart(context: Context, args: StepsRestartArgs) -> None:
     async with lock_of(context, task):
         await context.node.settled()
         _require_restartable(context, task)
+        await fence_ends(context, [(task, args["attempt"])])
         claim = claim_state(context, task, args["attempt"])
         if claim.is_lost:
             short = short_id(context.node.replica, task)

@@ -48,6 +48,7 @@ from mesh.features.tasks.finishing.review import (
 from mesh.features.tasks.goals import breakdown, judgement
 from mesh.features.tasks.outcomes import early_result, reruns
 from mesh.features.tasks.outcomes.change import Submitted, submitted
+from mesh.features.tasks.outcomes.fencing import require_known_claim
 from mesh.features.tasks.outcomes.results import (
     mark_writes,
     may_mark_with_result,
@@ -109,6 +110,8 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
     store = context.node.replica.store
     task_id = resolve(context.node.replica, args["node"])
+    if args["override"] is None:
+        await require_known_claim(context, task_id)
     part = part_of(store, task_id)
     if part is not None and context.node.tasks.is_open(task_id) and not is_given_up(store, part):
         return await _done_in_part(context, part, args)
@@ -464,6 +467,7 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
     """Record that the caller's attempt at a task failed; it is retried after a backoff."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
+    await require_known_claim(context, task_id)
     require_claim_not_lost(context, task_id)
     if Caller.of(context).last_claim(replica, replica.store.task_state(task_id)) is None:
         short = short_id(replica, task_id)

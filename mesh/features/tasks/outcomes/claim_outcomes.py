@@ -10,11 +10,12 @@ from capability.permissions import WRITE
 from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, Denied
-from mesh.core.workers import UNKNOWN_OUTCOME, ClaimState
+from mesh.core.workers import UNCONFIRMED_END, UNKNOWN_OUTCOME, ClaimState
 from mesh.core.writes import FinishTask, ReleaseTask, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import report_write, reports_of
+from mesh.features.policy.majority import standing_for
 from mesh.features.tasks.outcomes.reruns import INTERRUPTED, rerun_writes
 from mesh.node.node import Node
 from mesh.node.sleeps import Sleeps
@@ -49,7 +50,7 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
         return ClaimState.COMPLETED
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
     if restarted_era(replica.store, task) is not None:
-        return ClaimState.SUPERSEDED
+        return _superseded(context.node, task)
     is_withdrawn = is_archived(replica.store, task) or stage is Stage.CANCELLED
     if is_withdrawn or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN
@@ -89,14 +90,29 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
             return ClaimState.DELIVERED
         case task_state.RELEASED if _was_taken_away(context, task, claim):
             return ClaimState.WITHDRAWN
+        case task_state.RELEASED if _was_fenced(context.node, task, claim):
+            return ClaimState.WITHDRAWN
         case task_state.RELEASED if OP_RELEASE in before_deadline:
             return ClaimState.BLOCKED if state.status == "blocked" else ClaimState.RELEASED
         case task_state.FAILED if OP_RESULT in before_deadline:
             return ClaimState.FAILED
         case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
-            return ClaimState.SUPERSEDED
+            return _superseded(context.node, task)
         case _:
             return ClaimState.WITHDRAWN
+
+
+def _superseded(node: Node, task: WorknodeId) -> ClaimState:
+    """Replay lets the earliest result win, so below a majority such a run must not deliver."""
+    return ClaimState.WITHDRAWN if standing_for(node, task) else ClaimState.SUPERSEDED
+
+
+def _was_fenced(node: Node, task: WorknodeId, claim: Step) -> bool:
+    """Whether `fence_ends` has released this node's *claim*."""
+    if standing_for(node, task) is None:
+        return False
+    report = reports_of(node.replica, task).get((node.node_key, claim.attempt))
+    return report is not None and report.stopped == UNCONFIRMED_END
 
 
 def _was_taken_away(context: Context, task: WorknodeId, claim: Step) -> bool:

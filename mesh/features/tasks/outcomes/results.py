@@ -23,6 +23,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.inputs import joined_text, split_text
 from mesh.worknode.reading import log, register
+from mesh.worknode.task_state import Step
 from mesh.worknode.text import node_of, node_value
 from mesh.worknode.view import Views
 
@@ -120,13 +121,18 @@ def _imported_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None,
     return restored_result(text, mark if isinstance(mark, str) else None)
 
 
+def result_text(replica: Replica, task_id: WorknodeId, result: Step) -> str | None:
+    """Return the whole text of a task's accepted or alternate *result*."""
+    value = stored_result(replica, task_id, result)
+    if (document := node_of(value)) is not None:
+        return joined_text(replica, document, BODY)
+    return value if isinstance(value, str) else None
+
+
 def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool, str]:
     """Return the text of a task's accepted result, whether it is JSON, and its details."""
     if (result := replica.store.task_state(task_id).result) is None:
         return *_imported_result(replica, task_id), ""
-    value = stored_result(replica, task_id, result)
-    if (document := node_of(value)) is not None:
-        value = joined_text(replica, document, BODY)
     claim = claim_for_result(replica, task_id, result)
     mark = None
     details = ""
@@ -137,4 +143,4 @@ def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, boo
                 details = rest.removeprefix(_DETAILS)
             else:
                 mark = rest
-    return *restored_result(value if isinstance(value, str) else None, mark), details
+    return *restored_result(result_text(replica, task_id, result), mark), details
