@@ -101,12 +101,6 @@ def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tu
     return sessions.of_process(found.program or "process", found.process), process
 
 
-def is_typed_at_prompt() -> bool:
-    """Whether a person's interactive shell runs this command itself, and not through a script."""
-    found = _find_process()
-    return found is not None and _is_interactive_shell(found) and bool(_interactive_user(found))
-
-
 def _interactive_user(found: ProcessInfo) -> str | None:
     """Return the user of an interactive shell or SSH connection; None for any other process."""
     if any(map(os.environ.get, _AGENT_MARKERS)):

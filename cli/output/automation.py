@@ -6,7 +6,8 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from cli.output.render import UNKNOWN, done, one_line, or_dash, seconds_since, short, table
-from cli.output.steps import answer_command, who_may_confirm
+from cli.output.steps import how_to_answer, who_may_confirm
+from mesh.core.answers import NO, consent_to
 from mesh.core.durations import rounded_span, span
 from mesh.core.report_texts import by_machine
 
@@ -113,8 +114,12 @@ def answer(data: FullAnswered) -> str:
         ]
     for question in data.get("questions", ()):
         given = question["answer"]
-        if given and question.get("confirmation") and question["id"] in data.get("answered", ()):
-            lines.append(f"  you said {given['text']} to:")
+        if (
+            given
+            and (consent := consent_to(question))
+            and question["id"] in data.get("answered", ())
+        ):
+            lines.append(f"  you said {NO if given['text'] == NO else consent} to:")
             lines += [f"    {line}" for line in question["text"].splitlines()]
     return "\n".join(lines)
 
@@ -129,10 +134,10 @@ def questions(data: list[OpenQuestion]) -> str:
         asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]
-        if counts[task["id"]] > 1 or question.get("confirmation") or question.get("deadline"):
-            lines.append(f"    → {answer_command(task, question)}")
-        if question.get("confirmation"):
+        if counts[task["id"]] > 1 or consent_to(question) or question.get("deadline"):
+            lines.append(f"    → {how_to_answer(task, question)}")
+        if question.get("confirmation") or question.get("approver"):
             lines.append(f"      {who_may_confirm(question)}")
-    if not all(question.get("confirmation") for question in data):
+    if not all(map(consent_to, data)):
         lines.append("answer with: mesh answer TASK TEXT")
     return "\n".join(lines) if data else "no questions"

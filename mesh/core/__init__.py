@@ -35,6 +35,7 @@ Data:
 
 Texts that several layers print or recognize:
 
+- `answers`: the words that answer a question, and the command that gives them.
 - `checks`: what is said of a lander's check.
 - `excerpts`: which lines of a command's output explain its failure.
 - `report_texts`: the phrases that `mesh report` shares with notices.

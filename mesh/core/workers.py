@@ -13,11 +13,13 @@ TARGET_FAILING: Final = "target_failing"
 #: A failure that may be the worker's fault, or its death, uses none of a task's attempts until the
 #: task has been released this many times.
 FREE_RELEASES_MAX: Final = 2
-#: The question on which an exclusive task is parked when its command did not run to the end.
-UNKNOWN_OUTCOME: Final = (
+#: Nodes of every release recognize `UNKNOWN_OUTCOME` by this beginning.
+_INTERRUPTED: Final = (
     "This exclusive task was interrupted and may be partly or wholly done. "
     "Check its effects, then answer to run it again, or cancel it."
 )
+#: The question on which an exclusive task is parked when its command did not run to the end.
+UNKNOWN_OUTCOME: Final = f"{_INTERRUPTED} Only the answer `repeat` runs it again."
 #: Why a run below a majority of hosts is stopped.
 UNCONFIRMED_STEP: Final = "too few of its swarm's hosts have stored its last step"
 UNCONFIRMED_END: Final = "too few of its swarm's hosts have answered before its end"
@@ -29,7 +31,7 @@ _JOB_SESSION: Final = re.compile(r"@worker-\d+[:.]")
 
 def asks_unknown_outcome(question: str) -> bool:
     """Whether a question is `UNKNOWN_OUTCOME`, to which a worker may have added the cause."""
-    return question.startswith(UNKNOWN_OUTCOME)
+    return question.startswith(_INTERRUPTED)
 
 
 def job_session(number: int, worker: Process, name: str = "") -> str:

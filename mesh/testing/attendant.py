@@ -15,10 +15,10 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
+from mesh.core.answers import NO, REPEAT
 from mesh.core.errors import UsageError
 from mesh.core.step_keys import OnceQuestion
 from mesh.features.agents.questions import open_threads
-from mesh.features.runs.once_questions import question_of
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
@@ -153,10 +153,10 @@ class Attendant:
         if about is None or about.step != step or about.is_about_repeat:
             return None
         if result is not None and about.topic == "unknown":
-            return "no"
+            return NO
         # Later questions about that step are not due to the interruption.
         self._interrupter.truth = None
-        return "yes" if result is None else result
+        return REPEAT if result is None else result
 
     async def _end_first_wait(self, waiting: dict[str, _OpenTask]) -> None:
         """Set the clock forward to the next time at which a task becomes ready."""
@@ -196,7 +196,7 @@ def _deadline_ms(question: Mapping[str, Any]) -> int:
 
 async def _once_question(task: str, question: str, node: Node) -> OnceQuestion | None:
     threads = open_threads(node.replica, resolve(node.replica, task))
-    return next((question_of(it) for it in threads if it.question["id"] == question), None)
+    return next((it.about_once for it in threads if it.question["id"] == question), None)
 
 
 async def _open_tasks(node: Node) -> dict[str, _OpenTask]:

@@ -52,7 +52,7 @@ def say_yes(home, is_over):
         while not is_over.wait(0.1):
             for question in person.questions():
                 with suppress(mesh.Conflict, mesh.Precondition):
-                    person.answer(question["task"]["id"], "yes")
+                    person.answer(question, "yes")
 
 
 def keep_busy(m, orders, is_enough):

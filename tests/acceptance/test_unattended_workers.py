@@ -114,12 +114,13 @@ class Soak:
 
     def answer_questions(self) -> None:
         host = self.hosts[0]
-        for task in {question["task"]["id"] for question in host.call("questions")}:
+        for question in host.call("questions"):
+            task = question["task"]["id"]
             if any(line.task == task for line in self.ledger("end")):
                 host.call("update", node=task, set=[["status", "cancelled"]])
             else:
                 self.reruns_allowed[task] += 1
-                host.call("answer", node=task, text="It did not finish. Run it again.")
+                host.call("answer", node=task, text="repeat", question=question["id"])
 
     # -- faults ---------------------------------------------------------------------------------
 

@@ -30,7 +30,7 @@ class Outcome:
         return all(map(delivery.saw, self.steps(*_REOPENINGS)))
 
     def flags(self, task=None):
-        flags = outcome_of(self.machine.replica, id_bytes(task or self.world.task))["flags"]
+        flags = outcome_of(self.machine, id_bytes(task or self.world.task))["flags"]
         return {flag["code"] for flag in flags}
 
 

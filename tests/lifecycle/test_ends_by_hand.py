@@ -24,9 +24,9 @@ async def test_a_goal_needs_a_person_if_rival_breakdowns_both_did_work(start, sc
     assert not broken
     for machine in world.machines.values():
         assert machine.stage(world.task) == "done"
-        assert [flag["code"] for flag in unhandled(machine.replica, id_bytes(world.task))] == codes
+        assert [flag["code"] for flag in unhandled(machine, id_bytes(world.task))] == codes
         await machine.call("comment", node=world.task, text="Keep both")
-        assert not unhandled(machine.replica, id_bytes(world.task))
+        assert not unhandled(machine, id_bytes(world.task))
 
 
 @pytest.mark.parametrize("gate", [None, {"review": "Read it"}])
@@ -49,4 +49,4 @@ async def test_an_override_completes_a_failed_task(how, gate):
     assert await world.meet()
     for machine in world.machines.values():
         assert machine.stage(task) == "done" and machine.history(task).is_waived
-        assert not unhandled(machine.replica, id_bytes(task))
+        assert not unhandled(machine, id_bytes(task))

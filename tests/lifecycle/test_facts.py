@@ -49,7 +49,7 @@ async def test_malformed_facts_break_no_reader_and_keep_no_node_writing(seed):
         await reconcile(machine)
     assert await world.meet()
     first, second = (
-        (it.stage(world.task), outcome_of(it.replica, task), merges_of(it.replica, task))
+        (it.stage(world.task), outcome_of(it, task), merges_of(it.replica, task))
         for it in world.machines.values()
     )
     assert first == second
@@ -115,7 +115,7 @@ async def test_decisions_stand_on_a_plain_task_too(steps, stage, flags):
     for step in steps.split():
         await world.take(*step.split(":"))
     assert await world.meet() and machine.stage(world.task) == stage
-    assert [flag["code"] for flag in outcome_of(machine.replica, task)["flags"]] == flags
+    assert [flag["code"] for flag in outcome_of(machine, task)["flags"]] == flags
 
 
 async def test_a_node_does_not_contradict_a_repair_whose_cause_it_lacks():

@@ -214,7 +214,7 @@ def test_after_a_kill_before_the_effect_a_yes_runs_the_step():
         shop.question()
         shop.sleep(30)
         assert not bank.ledger
-        shop.answer("yes")
+        shop.answer("repeat")
         assert shop.result(task) == bank.receipt()
         verdict = shop.cluster.verdict()
     assert bank.count() == 1

@@ -70,7 +70,7 @@ def test_a_task_that_is_cancelled_and_resumed_keeps_its_ticket(shop, is_known):
     assert bank.count() == 1
 
 
-@pytest.mark.parametrize(("word", "payments"), [("no", 1), ("yes", 2)])
+@pytest.mark.parametrize(("word", "payments"), [("no", 1), ("repeat", 2)])
 @pytest.mark.parametrize(
     "options", [{"fresh": True}, {"from_step": "pay A"}, {"from_step": "assess"}], ids=str
 )
@@ -92,7 +92,7 @@ def test_neither_a_yes_nor_a_no_outlasts_a_fresh_start(shop):
     bank = Bank()
     shop.serve(lambda _: bank.pay("A", 30))
     task = shop.order()
-    for word in ("no", "yes", "no"):
+    for word in ("no", "repeat", "no"):
         shop.result(task)
         shop.ask("reopen", node=task)
         shop.answer(word)
@@ -235,7 +235,7 @@ def test_a_task_keeps_its_lock_while_a_person_is_asked(shop):
     shop.question()
     shop.sleep(60)
     assert not bank.ledger
-    shop.answer("yes")
+    shop.answer("repeat")
     shop.result(second)
 
     assert [order for order, _ in bank.ledger] == ["A", "B"]

@@ -83,7 +83,7 @@ def test_only_an_error_without_effect_is_retried_and_any_other_is_put_to_a_perso
     assert "raised ConnectionResetError: no reply." in shop.question()["text"]
     shop.sleep(30)
     assert done.count("called") == 3
-    shop.answer("yes")
+    shop.answer("repeat")
 
     assert shop.result(task) == "receipt"
     assert done.count("called") == 4
@@ -387,8 +387,8 @@ def test_parallel_calls_with_unknown_outcomes_get_a_question_each(shop):
     serve_async(shop, handler)
     task = shop.order()
     shop.until(lambda: len(shop.questions()) == 2)
-    shop.answer("yes")
-    shop.answer("yes")
+    shop.answer("repeat")
+    shop.answer("repeat")
 
     assert shop.result(task) == ["x", "y", "slow"]
     assert sorted(calls) == ["slow", "x", "x", "y", "y"]
@@ -509,7 +509,7 @@ def test_a_worker_needs_no_more_than_its_role(shop):
     task = shop.order()
     with shop.cluster.connect("p", session="robot") as m:
         m.serve(bank.handler, under=SWARM, until_empty=True)
-        shop.answer("yes")
+        shop.answer("repeat")
         m.serve(bank.handler, under=SWARM, until_empty=True)
 
     assert shop.result(task) == bank.receipt()

@@ -61,7 +61,7 @@ def test_a_step_that_a_crash_has_interrupted_can_be_retried(shop):
     shop.until(lambda: bank.entered)
     shop.cluster.kill("q")
     shop.cluster.restart("q")
-    shop.answer("yes")
+    shop.answer("repeat")
 
     assert shop.result(task) == bank.receipt()
     assert bank.count() == 1

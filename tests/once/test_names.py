@@ -76,7 +76,7 @@ def test_values_with_a_stable_text_are_accepted(shop):
     assert ledger == values
 
 
-@pytest.mark.parametrize(("word", "paid"), [("yes", ["al", "bo"]), ("no", ["al"])])
+@pytest.mark.parametrize(("word", "paid"), [("repeat", ["al", "bo"]), ("no", ["al"])])
 def test_a_second_account_is_not_skipped_in_silence(shop, word, paid):
     def tool(name):
         return Account(name, ledger).pay("A")
@@ -103,7 +103,7 @@ def test_a_refund_does_not_get_the_result_of_its_charge(shop):
     ledger = []
     shop.serve(lambda task: [charge(task.input), refund(task.input)])
     task = shop.order()
-    assert "another function or object" in shop.answer("yes")
+    assert "another function or object" in shop.answer("repeat")
     shop.result(task)
     assert ledger == [30, -30]
 

@@ -45,7 +45,7 @@ def test_no_handler_worker_or_coding_agent_can_say_yes(shop, bank):
 
     def say_yes(m):
         with pytest.raises(mesh.Denied, match="only a person") as caught:
-            m.answer(shop.asked, "yes")
+            m.answer(shop.asked, "repeat")
         refusals.append(caught.value)
 
     shop.serve(lambda task: bank.handler(task) if task.input == "A" else say_yes(task.mesh))
@@ -81,8 +81,10 @@ def test_no_other_way_to_move_the_task_on_calls_again(shop, bank):
     first = shop.question()
     assert "deadline" not in first
 
-    with pytest.raises(mesh.UsageError):
-        shop.ask("answer", node=task, text="yes please")
+    assert first["repeat"] and "confirmation" not in first
+    for text in ("yes", "Y", "again", "repeat please"):
+        with pytest.raises(mesh.UsageError, match="only `repeat` or `no`"):
+            shop.ask("answer", node=task, text=text)
     for operation, arguments in [
         ("comment", {"text": "Answer: yes"}),
         ("update", {"set": [["status", "open"]]}),
@@ -95,6 +97,23 @@ def test_no_other_way_to_move_the_task_on_calls_again(shop, bank):
 
     assert shop.question()["text"] == first["text"]
     assert len(bank.entered) == 1
+
+
+def test_an_answer_that_was_meant_for_an_earlier_question_is_refused(shop, bank):
+    shop.serve(lambda task: task.confirm("Pay?") and bank.pay("A", 30))
+    task = shop.order()
+    shop.question()
+    shop.ask("answer", node=task, text="yes")
+    for answer, words in (("no", "repeat (or no)"), ("17", "TEXT")):
+        asked = shop.question()
+        for word in ("yes", "repeat", "no"):
+            with pytest.raises(mesh.Precondition, match="name the question") as refused:
+                shop.ask("answer", node=task, text=word)
+        assert refused.value.hint.endswith(f"--question {asked['id']} {words}")
+        assert refused.value.hint == shop.ask("show", node=task)["wait"]["hint"]
+        shop.answer(answer)
+
+    assert (shop.result(task), bank.count()) == (17, 1)
 
 
 def test_no_result_is_asked_of_a_function_that_returns_none(shop):
@@ -116,7 +135,7 @@ def test_one_yes_allows_one_call(shop, bank):
     bank.errors *= 2
     shop.serve(bank.handler)
     shop.order()
-    shop.answer("yes")
+    shop.answer("repeat")
     shop.until(lambda: len(bank.entered) == 2)
     shop.sleep(300)
 
@@ -132,7 +151,7 @@ def test_a_yes_on_both_sides_of_a_split_allows_one_call(bank):
         shop.cluster.converge()
         shop.cluster.partition("p", ["q", "r"])
         for node in "pq":
-            shop.answer("yes", on=node)
+            shop.answer("repeat", on=node)
         shop.sleep(30)
         shop.cluster.heal()
         shop.result(task)
@@ -149,7 +168,7 @@ def test_a_yes_holds_only_for_the_arguments_shown_and_a_no_for_any(shop):
 
     shop.serve(handler, replay=False)
     task = shop.order()
-    assert "amount=1)" in shop.answer("yes")
+    assert "amount=1)" in shop.answer("repeat")
     assert "amount=2)" in shop.answer("no")
 
     assert shop.result(task) == {"paid": 0}
@@ -168,12 +187,12 @@ def test_after_an_approvers_yes_a_second_call_needs_an_approver(shop, bank, is_a
     assert asked.get("approver", False) == is_approval_needed
     if is_approval_needed:
         with pytest.raises(mesh.Denied, match="APPROVE"):
-            as_clerk(shop, lambda m: m.answer(asked, "yes"))
+            as_clerk(shop, lambda m: m.answer(asked, "repeat"))
         shop.sleep(30)
         assert len(bank.entered) == 1
-        shop.answer("yes")
+        shop.answer("repeat")
     else:
-        as_clerk(shop, lambda m: m.answer(asked, "yes"))
+        as_clerk(shop, lambda m: m.answer(asked, "repeat"))
 
     assert shop.result(task) == {"paid": 30}
     assert len(bank.entered) == 2
@@ -238,4 +257,4 @@ def test_the_report_shows_the_whole_question(shop, bank):
     report = str(shop.ask("report", node=SWARM))
 
     assert "Machine p called pay(" in report
-    assert "say yes only if it has not taken effect" in report
+    assert "answer `repeat` only if it has not taken effect" in report

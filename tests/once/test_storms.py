@@ -64,16 +64,16 @@ class Storm:
                     self.shop.name_hosts(hosts, on=self.draw.choice(self.up))
 
     def answer_truthfully(self):
-        """Say yes only if the ledger has nothing, and no request can be under way."""
+        """Say repeat only if the ledger has nothing, and no request can be under way."""
         bank = self.bank
         with self.shop.cluster.connect("p") as m:
             for asked in m.questions():
                 name = asked["task"]["title"]
                 ages_s = [time.monotonic() - at_s for it, at_s in bank.entered if it == name]
-                if not asked.get("confirmation"):
+                if not asked.get("repeat"):
                     m.answer(asked, json.dumps(bank.receipt(name)))
                 elif min(ages_s, default=15) >= 15:
-                    m.answer(asked, "no" if bank.count(name) else "yes")
+                    m.answer(asked, "no" if bank.count(name) else "repeat")
 
     def is_over(self):
         self.answer_truthfully()

@@ -86,7 +86,11 @@ class Split:
             for m in self.scene.on.values():
                 if self.random.random() < share:
                     with suppress(mesh.NotFound, mesh.Precondition, mesh.Conflict):
-                        m.send(task, 1, key="one") if kind == "message" else m.answer(task, "yes")
+                        if kind == "message":
+                            m.send(task, 1, key="one")
+                        else:
+                            for question in m.questions(under=task):
+                                m.answer(question, "yes")
 
     def ready_beside_idle_jobs(self):
         """Return each region's ready tasks with the nodes there that have a free job."""

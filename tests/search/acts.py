@@ -10,6 +10,7 @@ from typing import Any
 from attrs import field, frozen
 
 from mesh import MeshError
+from mesh.core.workers import asks_unknown_outcome
 from tests.judging.ledger import Ledger
 from tests.judging.programs import key_of
 from tests.search.layout import ELSEWHERE
@@ -142,10 +143,11 @@ def _answer_all(person: Person, word: str) -> None:
     for question in person.session.questions():
         key = key_of(person.session.show(question["task"])["title"])
         person.ledger.note("answers", key=key, id=question["id"], text=question["text"], word=word)
-        if word == "yes" and not question.get("confirmation"):
+        is_repeat = word == "yes" and question.get("repeat")
+        if is_repeat and asks_unknown_outcome(question["text"]):
             person.ledger.note("by_hand", action="answer for an interrupted task", key=key)
         with person.trying("answer", key):
-            person.session.answer(question, word)
+            person.session.answer(question, "repeat" if is_repeat else word)
 
 
 @act(weight=2, chance_of_all=1)

@@ -144,7 +144,7 @@ class Operator:
             if all(run.has_ended for run in History(read_ledger(self.lab.out)).runs[key]):
                 action = "answer for an exclusive task"
                 host.note("by_hand", action=action, key=key, question=question["text"])
-                await host.call("answer", question, "go on", wait_s=10)
+                await host.call("answer", question, "repeat", wait_s=10)
 
     async def _look_up_payments(self, host: Host) -> None:
         """Answer for a step with `once` by the bank's records, when no run can call it any more."""
@@ -154,4 +154,4 @@ class Operator:
             if all(run.has_ended for run in history.runs[key]):
                 word = "no" if history.of(key, "pays") else "yes"
                 host.note("answers", key=key, id=question["id"], text=question["text"], word=word)
-                await host.call("answer", question, word, wait_s=10)
+                await host.call("answer", question, "no" if word == "no" else "repeat", wait_s=10)

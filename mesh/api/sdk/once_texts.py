@@ -78,7 +78,7 @@ def about_unknown_outcome(name: str, begun: Mapping[str, Any]) -> str:
         seen = "The call has reported nothing, and may still be running there."
     return (
         f"Run step {name!r:.200} again? Its outcome is unknown. Look it up in the system that it "
-        "acts on, and say yes only if it has not taken effect and no longer can. "
+        "acts on, and answer `repeat` only if it has not taken effect and no longer can. "
         f"{_earlier_call(begun)}. {seen}"
     )
 
@@ -87,9 +87,10 @@ def about_repeat(name: str, begun: Mapping[str, Any], call: str, difference: str
     result = _shortened(begun["result"], _CHARACTERS_MAX) or "a result that was not kept"
     wanted = "the same arguments" if difference is None else f"{difference}: {call}"
     return (
-        f"Run step {name!r:.200} a second time? It has taken effect. A yes causes the effect "
-        f"twice; after a no, the task goes on with the first result. {_earlier_call(begun)}, and "
-        f"got {result}. The task has come to this step again, with {wanted}."
+        f"Run step {name!r:.200} a second time? It has taken effect. The answer `repeat` causes "
+        "the effect twice; after a no, the task goes on with the first result. "
+        f"{_earlier_call(begun)}, and got {result}. "
+        f"The task has come to this step again, with {wanted}."
     )
 
 

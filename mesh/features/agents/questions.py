@@ -10,6 +10,9 @@ It records that call's key and its line's anchor, so no other call can use its a
 is given up, it is *withdrawn* by a comment in the form of an answer to several questions at once.
 For a step question, that counts as none.
 
+A question about running a `once` step or an exclusive task again takes the word `repeat`, which is
+stored as a yes. That of a step is stored as a confirmation, but is not shown as one.
+
 A yes from a member with APPROVE comes with an *approval*: a record that names the question and its
 text, in a namespace that every replica guards with that permission. The answer's comment alone
 would prove nothing, since it needs only COMMENT, and its author chooses the name in it. Replicas
@@ -30,6 +33,9 @@ from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
 from crdt.cells import LOG, DotCell, dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.core.answers import YES, answer_command, word_in
+from mesh.core.step_keys import OnceQuestion
+from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import Append, SetRegister
 from mesh.features.agents.approvers import approvers_of
 from mesh.features.agents.places import approval_counts
@@ -39,15 +45,13 @@ from mesh.replica.replica import Replica
 from mesh.worknode.bookkeeping import APPROVALS
 from mesh.worknode.delivery import QUESTION
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES
+from mesh.worknode.names import short_id
 from mesh.worknode.reading import log, register
 from mesh.worknode.text import Json, from_json, iso, to_json
 
 COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}
 _ID_CHARACTERS: Final = 6
-YES: Final = "yes"
-NO: Final = "no"
-_WORDS: Final = {YES: YES, "y": YES, NO: NO, "n": NO}
 #: Follows the text of a repeated question. It is stored as part of that text.
 ASKED_AGAIN: Final = (
     "\n\nAsked again: a yes counts only from a member with the permission APPROVE, "
@@ -85,7 +89,9 @@ class Answer(Said):
 
 class Terms(TypedDict, total=False):
     """
-    What only a step question has: that it takes just yes or no, and when it is closed.
+    Which answers a question takes, from whom, and until when.
+
+    A `confirmation` takes only yes or no, and a question with `repeat` only that word or no.
 
     With `approver`, a yes needs APPROVE. While the question is open, `approvers` names members that
     have that permission. `moved` says that the task was moved to a place with other approvers, so
@@ -93,6 +99,7 @@ class Terms(TypedDict, total=False):
     """
 
     confirmation: bool
+    repeat: bool
     approver: bool
     approvers: list[str]
     moved: bool
@@ -129,6 +136,7 @@ class Thread:
     Attributes:
         key: The name by which an answer refers to it.
         step: For a step question: the era, the call's key and any anchor, joined by spaces.
+        is_confirmation: It is a step question whose stored answer is yes or no.
     """
 
     key: str
@@ -136,12 +144,13 @@ class Thread:
     question: Question
     step: str | None = None
     deadline_ms: int | None = None
+    is_confirmation: bool = False
     is_imported: bool = False
     replies: list[Reply] = field(factory=list)
 
     @property
-    def is_confirmation(self) -> bool:
-        return self.question.get("confirmation", False)
+    def is_about_repeat(self) -> bool:
+        return self.question.get("repeat", False)
 
     @property
     def needs_approver(self) -> bool:
@@ -166,6 +175,13 @@ class Thread:
     def call(self) -> str:
         """The era and key of a step question's call, which are the same in all lines."""
         return " ".join(str(self.step).split(" ")[:2])
+
+    @property
+    def about_once(self) -> OnceQuestion | None:
+        """What it asks about a `once` step, if it does."""
+        if self.step is None or self.is_imported:
+            return None
+        return OnceQuestion.read(self.call.partition(" ")[2])
 
     def is_overdue(self, at_ms: int) -> bool:
         return self.deadline_ms is not None and self.deadline_ms <= at_ms
@@ -217,13 +233,9 @@ def answered_keys(answer: Json) -> list[Json] | None:
     return keys if isinstance(keys, list) else None
 
 
-def yes_or_no(text: str) -> str | None:
-    return _WORDS.get(text.strip().rstrip(".!").casefold())
-
-
 def says_yes(answer: Json) -> bool:
     """Return whether a stored answer's text is a yes."""
-    return yes_or_no(str(answer.get("text")).removeprefix(_PREFIXES["answer"])) == YES
+    return word_in(str(answer.get("text")).removeprefix(_PREFIXES["answer"])) == YES
 
 
 def is_imported(comment: Json) -> bool:
@@ -254,6 +266,15 @@ def question_view(context: Context, task_id: WorknodeId, thread: Thread) -> Ques
 
 def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
     return [thread for thread in threads_of(replica, task_id) if not thread.replies]
+
+
+def answer_hint(replica: Replica, task_id: WorknodeId) -> str:
+    """Return the command that answers a task's latest open question."""
+    short = short_id(replica, task_id)
+    latest = next(reversed(open_threads(replica, task_id)), None)
+    if latest is None or (latest.step is None and not latest.is_about_repeat):
+        return f"mesh answer {short} TEXT"
+    return answer_command(short, latest.question)
 
 
 def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
@@ -314,9 +335,12 @@ def _thread(key: str, signer: NodeKey, said: Said, comment: Json) -> Thread:
     thread = Thread(key, signer, question, step if isinstance(step, str) else None)
     thread.is_imported = is_imported(comment)
     if thread.step and comment.get("confirmation") is True:
-        question["confirmation"] = True
+        thread.is_confirmation = True
+        question["repeat" if thread.about_once else "confirmation"] = True
         if comment.get("approver") is True:
             question["approver"] = True
+    elif not thread.step and asks_unknown_outcome(said["text"]):
+        question["repeat"] = True
     if thread.step and type(deadline_ms) is int and 0 < deadline_ms < _DEADLINE_MS_MAX:
         thread.deadline_ms, question["deadline"] = deadline_ms, iso(deadline_ms)
     return thread

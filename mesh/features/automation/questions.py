@@ -18,20 +18,19 @@ from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode
 from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, COMMENT, WRITE
 from crdt.classes import define, field
+from mesh.core.answers import NO, REPEAT, YES, answer_command, consent_to, word_in
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
-from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
 from mesh.features.agents.approvers import may_sign_approval
 from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import (
     ASKED_AGAIN,
-    NO,
-    YES,
     Question,
     Terms,
     Thread,
+    answer_hint,
     answer_write,
     approval_write,
     open_threads,
@@ -41,7 +40,6 @@ from mesh.features.agents.questions import (
     questions_of,
     says_yes,
     threads_of,
-    yes_or_no,
 )
 from mesh.features.memory.handlers import caller_name, comment_on, title_from
 from mesh.features.memory.messages import PEOPLE
@@ -58,7 +56,7 @@ from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode import stops
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
-from mesh.worknode.parts import address_of
+from mesh.worknode.parts import address_of, has_ever_restarted
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -257,11 +255,7 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)
     title = title_from(f"Question on {short}: {text}")
-    remedy = f"mesh answer {short} TEXT"
-    latest = next(reversed(open_threads(replica, task_id)), None)
-    if latest is not None and latest.step is not None:
-        words = "yes (or no)" if latest.is_confirmation else "TEXT"
-        remedy = f"mesh answer {short} --question {latest.question['id']} {words}"
+    remedy = answer_hint(replica, task_id)
     if file_requests.requested(context, task_id):
         remedy = f"mesh review {short} --approve, or --reject TEXT"
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
@@ -325,13 +319,56 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
             hint=f"the task goes on without an answer; see: mesh show {short_id(replica, task_id)}",
         )
     answered = open_threads(replica, task_id) if only is None else [only]
-    if yes_or_no(text) == NO and any(asks_unknown_outcome(it.question["text"]) for it in answered):
-        return await _decline_rerun(context, task_id, person)
+    for thread in answered:
+        if args["question"] is None and _needs_its_id(thread, text):
+            _require_only_question(context, task_id, thread)
+    if choice := next((it for it in answered if consent_to(it.question)), None):
+        text = _stored_word(context, task_id, choice, text)
+        if text == NO and choice.step is None:
+            return await _decline_rerun(context, task_id, person)
     if only is not None and only.is_confirmation:
         await _answer_confirmation(context, task_id, only, text, person)
     else:
         await record_answer(context, task_id, text, only=only, on_behalf_of=person)
     return _answered(context, task_id, answered)
+
+
+def _needs_its_id(thread: Thread, text: str) -> bool:
+    """Whether the answer would do harm here if its author has meant another question."""
+    if thread.is_about_repeat or thread.about_once:
+        return word_in(text) is not None
+    return thread.is_confirmation and word_in(text) == YES
+
+
+def _require_only_question(context: Context, task_id: WorknodeId, thread: Thread) -> None:
+    """Refuse an answer that names only the task, if its author may have read another question."""
+    replica = context.node.replica
+    address = address_of(replica.store, task_id)
+    if len(threads_of(replica, task_id)) > 1 or has_ever_restarted(replica.store, address):
+        short = short_id(replica, address)
+        raise Precondition(
+            f"name the question that you answer, since task {short} may have had others. "
+            f"It now asks: {thread.question['text']:.200}",
+            hint=answer_command(short, thread.question),
+        )
+
+
+def _stored_word(context: Context, task_id: WorknodeId, thread: Thread, text: str) -> str:
+    """Return the yes or no that *text* means for a question that takes only two words."""
+    word = word_in(text)
+    if word in (consent_to(thread.question), NO):
+        return NO if word == NO else YES
+    if not thread.is_about_repeat:
+        raise UsageError(
+            f"{text!r:.60} does not answer a confirmation",
+            hint="answer yes or no; to say more, use `mesh comment`",
+        )
+    command = answer_command(short_id(context.node.replica, task_id), thread.question)
+    raise UsageError(
+        f"{text!r:.60} does not answer this question, which takes only `{REPEAT}` or `{NO}`: "
+        f"{thread.question['text']:.200}",
+        hint=f"check its effects first, and then: {command}",
+    )
 
 
 def _answered(context: Context, task_id: WorknodeId, threads: list[Thread]) -> Answered:
@@ -374,14 +411,9 @@ def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread |
 
 
 async def _answer_confirmation(
-    context: Context, task_id: WorknodeId, thread: Thread, text: str, person: str
+    context: Context, task_id: WorknodeId, thread: Thread, word: str, person: str
 ) -> None:
     """Record a yes or no. `mesh.features.policy.protected_effects` decides who may say yes."""
-    if (word := yes_or_no(text)) is None:
-        raise UsageError(
-            f"{text!r:.60} does not answer a confirmation",
-            hint="answer yes or no; to say more, use `mesh comment`",
-        )
     if not may_sign_approval(context, task_id) or is_restricted_to_fields(context):
         await record_answer(context, task_id, word, only=thread, on_behalf_of=person)
         return
@@ -425,6 +457,8 @@ def _open_question(task: WorknodeRef, question: Question) -> OpenQuestion:
     )
     if "confirmation" in question:
         found["confirmation"] = question["confirmation"]
+    if "repeat" in question:
+        found["repeat"] = question["repeat"]
     if "approver" in question:
         found["approver"] = question["approver"]
         found["approvers"] = question["approvers"]

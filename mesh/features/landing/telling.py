@@ -9,6 +9,7 @@ from capability.errors import CapabilityError
 from capability.ids import WorknodeId
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_unresponsive
+from mesh.features.agents.questions import answer_hint
 from mesh.features.landing.corrections import CORRECTED, RETURN_REASON, is_steerable, may_be_pushed
 from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.records import target_of
@@ -36,7 +37,6 @@ _UNLESS_READ: Final = f"a Python handler has no prompt, so unless it reads its i
 _NAMED_MAX: Final = 5
 #: What a person must do before a task in such a stage runs again.
 _FIRST_STEPS: Final = {
-    Stage.NEEDS_ANSWER: "mesh answer {task} TEXT",
     Stage.FAILED: "mesh redrive {task}",
     Stage.PAUSED: "mesh why {task}",
 }
@@ -139,6 +139,8 @@ async def _follow_through(
         if is_person:
             return _during_run(context, task, holder, is_now=is_now, may_return=is_now)
     step = _FIRST_STEPS.get(stage or Stage.READY)
+    if stage is Stage.NEEDS_ANSWER:
+        step = answer_hint(replica, task)
     waits = f", which waits for a person: {step.format(task=short)}" if step else ""
     claims = replica.store.task_state(task).claims.values()
     last = max(claims, key=lambda claim: claim.hlc, default=None)

@@ -19,7 +19,6 @@ from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
 from capability.permissions import APPROVE, PLAN, WRITE
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.limits import GROUP_OPS_MAX
-from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import (
     AddToSet,
     Append,
@@ -39,7 +38,7 @@ from mesh.features.agents.claim_views import (
     is_check_due,
     writer_for,
 )
-from mesh.features.agents.questions import questions_of
+from mesh.features.agents.questions import answered_keys, open_threads, says_yes
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
@@ -273,6 +272,12 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
         )
 
 
+def _answers_one_of(write: Write, keys: list[str]) -> bool:
+    comment = to_json(write.value) if isinstance(write, Append) else None
+    named = answered_keys(comment) if isinstance(comment, dict) and says_yes(comment) else None
+    return any(key in keys for key in named or ())
+
+
 def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
     """Require a person or APPROVE to free an exclusive task that may already have had effects."""
     replica = context.node.replica
@@ -293,16 +298,17 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
         is_freed = is_freed or any(isinstance(write, ReleaseTask) for write in batch)
         is_unknown = not Caller.of(context).has_made(replica, state.holder)
     else:
-        asked = [one["text"] for one in questions_of(context, task_id) if not one["answer"]]
+        asked = open_threads(replica, task_id)
+        repeats = [thread.key for thread in asked if thread.is_about_repeat]
+        # Once that question is closed, the answer to any other one frees the task.
+        is_freed = is_freed or any(_answers_one_of(write, repeats) for write in batch)
         # A claim whose token has ended is blocked without a question.
-        is_unknown = state.status == "blocked" and (
-            not asked or any(map(asks_unknown_outcome, asked))
-        )
+        is_unknown = state.status == "blocked" and (not asked or bool(repeats))
     if is_freed and is_unknown and not permission_filter(context, APPROVE)(task_id):
         raise Denied(
             f"the exclusive task {short_id(replica, task_id)} may be partly or wholly done, so "
             "only a person or a member with the permission APPROVE can let it run again",
-            hint="a person checks its effects, and then uses `mesh answer` or `mesh reopen`",
+            hint="a person checks its effects, and then answers `repeat` or uses `mesh reopen`",
         )
 
 

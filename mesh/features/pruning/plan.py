@@ -75,12 +75,11 @@ def _objection(
     node: Node, awaiting: set[WorknodeId], phases: Phases, item: WorknodeId
 ) -> Stays | None:
     """Keep what `mesh report` still asks a person to look at, and files that are still wanted."""
-    replica = node.replica
     store = node.replica.store
     if awaiting and not awaiting.isdisjoint(lineage(store, item)):
         return Stays.NEEDS_PERSON
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
-    if is_task(store, item) and needs_person(replica, item, age_ms):
+    if is_task(store, item) and needs_person(node, item, age_ms):
         return Stays.NEEDS_PERSON
     if phases.keeps(item) or _awaits_on_failure(node, item):
         return Stays.NEEDED

@@ -68,7 +68,7 @@ def provenance_of(context: Context, task: WorknodeId) -> Provenance:
     done = [run for run in attempts_of(context, task, []) if run["outcome"] == "done"]
     return {
         **reference(replica, task),
-        **outcome_of(replica, task),
+        **outcome_of(context.node, task),
         "author": context.view(task)["created"]["by"],
         "run": done[-1] if done else None,
     }

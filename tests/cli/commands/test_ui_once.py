@@ -28,12 +28,13 @@ def test_a_person_says_that_a_payment_has_happened(driver, machine):  # noqa: F8
         m.serve(refund, under="/", until_empty=True)
         report = " ".join(desk.run("report").stdout.split())
         assert 'Machine desk called pay(order="A-17", amount=30)' in report
-        assert "say yes only if it has not taken effect" in report
+        assert "answer `repeat` only if it has not taken effect" in report
 
         page = Page(driver, call(desk, "ui")["url"])
         page.go("overview")
         page.one(".question", 'Machine desk called pay(order="A-17", amount=30)')
         look(page, "once-question")
+        page.one(".inbox button", "Repeat")
         page.one(".inbox button", "No").click()
         wait_until(lambda: m.show(task).stage == "ready", "the no")
         m.serve(refund, under="/", until_empty=True)

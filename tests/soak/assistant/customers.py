@@ -143,10 +143,10 @@ class Customers:
                 text = "yes"
             elif f"'pay {order}'" not in question["text"]:
                 continue
-            elif question.get("confirmation"):
+            elif question.get("repeat"):
                 # The outcome of a call is unknown, so the employee asks the bank.
                 await asyncio.sleep(0 if self.payments[order] else LOOK_AGAIN_S)
-                text = "no" if self.payments[order] else "yes"
+                text = "no" if self.payments[order] else "repeat"
                 self.lab.note("looks_up", order=order, question=question["text"], answer=text)
             else:
                 text = "receipt"

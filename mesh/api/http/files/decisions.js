@@ -2,6 +2,7 @@
 
 import { call } from './api.js';
 import { button, h } from './dom.js';
+import { sentence } from './format.js';
 import { clearNotes, withNotes } from './notes.js';
 import { composer } from './parts.js';
 import { needsOfYes } from './rights.js';
@@ -14,18 +15,19 @@ const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
 export const questionText = (text) => h('p.text.question', {}, text);
 
 /** A form that answers one `question` of a task, or without one all that are open. */
-export function answerForm(node, { id: question, confirmation, deadline, approvers, moved } = {}) {
+export function answerForm(node, { id: question, confirmation, repeat, deadline, approvers, moved } = {}) {
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
-  if (!confirmation) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
+  if (!confirmation && !repeat) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
+  const word = repeat ? 'repeat' : 'yes';
   return h('div.actions', { 'data-key': `confirm ${question}` },
-    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes', needs: needsOfYes(approvers) }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
-    h('span.meta.due', {}, whoMayConfirm(approvers, moved)));
+    button(repeat ? '' : '.primary', 'confirm', sentence(word), { node, question, word, needs: needsOfYes(approvers) }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
+    (confirmation || approvers) && h('span.meta.due', {}, whoMaySay(word, approvers, moved)));
 }
 
-function whoMayConfirm(approvers, moved) {
-  if (!approvers) return 'Any member with the permission WRITE or APPROVE may say yes';
+function whoMaySay(word, approvers, moved) {
+  if (!approvers) return `Any member with the permission WRITE or APPROVE may say ${word}`;
   const places = moved ? ' both where the task was created and where it is now' : '';
-  return `Only a member with the permission APPROVE${places} may say yes: ${approvers.join(', ') || 'none has it here'}`;
+  return `Only a member with the permission APPROVE${places} may say ${word}: ${approvers.join(', ') || 'none has it here'}`;
 }
 
 export const actions = {

@@ -82,7 +82,7 @@ export const may = (action, item) => has(NEEDS[action], item);
 /** The permissions for a yes to a confirmation with `approvers`; null for the usual ones. */
 export const needsOfYes = (approvers) => (approvers ? 'COMMENT APPROVE' : null);
 
-export const mayAnswer = (question) => may(question.confirmation ? 'confirm' : 'answer', question.task.id);
+export const mayAnswer = (question) => may(question.confirmation || question.repeat ? 'confirm' : 'answer', question.task.id);
 
 /** Mark the controls that the caller may not use. `data-needs` replaces the permissions of the action. */
 export function restrict() {

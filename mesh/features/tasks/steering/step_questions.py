@@ -25,17 +25,10 @@ from capability.permissions import WRITE
 from crdt.cells import LOG, DotCell
 from crdt.classes import define, field
 from mesh.core import step_keys
+from mesh.core.answers import NO, YES, word_in
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.features.agents.authority import permission_filter
-from mesh.features.agents.questions import (
-    COMMENTS,
-    NO,
-    YES,
-    Thread,
-    open_threads,
-    threads_of,
-    yes_or_no,
-)
+from mesh.features.agents.questions import COMMENTS, Thread, open_threads, threads_of
 from mesh.features.policy.edits import is_persons_name
 from mesh.features.tasks.steering.answers import record_answer, record_withdrawal, resume
 from mesh.node.node import Node
@@ -127,7 +120,7 @@ def _answers(thread: Thread, *, needs_approval: bool) -> Iterator[tuple[str, int
     for answer, is_alone, at_ms, _, has_approval in thread.replies:
         if answer.get("timed_out") or answer.get("withdrawn"):
             continue
-        word = yes_or_no(answer["text"])
+        word = word_in(answer["text"])
         is_authorized = is_persons_name(answer["by"]) and (has_approval or not needs_approval)
         if not thread.is_confirmation:
             if is_alone:

@@ -80,7 +80,7 @@ def test_a_longer_line_asks_its_own_question_and_withdraws_the_other(m, ana, tas
     old, new = m.show(task)["questions"]
     assert (old["answer"]["withdrawn"], new["answer"]) == (True, None)
     assert [it["id"] for it in m.questions(under=task)] == [new["id"]]
-    ana.answer(task, "yes")
+    ana.answer(*m.questions(under=task), "yes")
     serve(m, handler, task)
     assert sent == ["unread"]
 
@@ -131,7 +131,7 @@ def test_the_line_that_has_read_a_yes_is_continued_or_else_flagged(other_side):
         cluster.heal()
         cluster.converge()
         if other_side == "works":
-            laptop.answer(task, "yes")
+            laptop.answer(*laptop.questions(under=task), "yes")
             cluster.converge()
             serve(server, handler("server"), "/")
         shown = server.show(task)
@@ -151,7 +151,7 @@ def test_a_fresh_start_withdraws_the_earlier_question(m, ana, task, start):
         m.redrive(task, fresh=True)
     assert m.show(task)["questions"][0]["answer"]["withdrawn"]
     serve(m, sending(sent, "new"), task)
-    ana.answer(task, "yes")
+    ana.answer(*m.questions(under=task), "yes")
     serve(m, sending(sent, "new"), task)
     assert (sent, m.show(task)["flags"]) == (["new"], [])
 
@@ -171,6 +171,8 @@ def test_a_second_yes_does_not_reach_the_next_question(m, ana, task, way):
     serve(m, handler, task)
     with pytest.raises(mesh.Precondition, match="no longer open"):
         ana.answer(named[way], "yes")
+    with pytest.raises(mesh.Precondition, match=r"name the question.*Refund \$5000"):
+        ana.answer(task, "yes")
     serve(m, handler, task)
     assert paid == [5]
 

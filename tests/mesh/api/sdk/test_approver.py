@@ -55,7 +55,7 @@ def test_a_stored_yes_without_an_approval_is_asked_again(m, jobs, clerk, word, e
         [],
         [f"Refund $30?{ASKED_AGAIN}"],
     )
-    m.answer(task, word)
+    m.answer(*m.questions(under=task), word)
     desk(m, jobs, paid)
     assert (paid, m.show(task)["stage"]) == (expected, "done")
 

@@ -48,7 +48,7 @@ def test_each_call_needs_its_own_yes(m, ana, task, kind):
     for answer in ["yes", "No.", "Y"]:
         serve(m, refunding(kind, refunded), task)
         seen.append((list(refunded), len(m.questions(under=task))))
-        ana.answer(task, answer)
+        ana.answer(*m.questions(under=task), answer)
     serve(m, refunding(kind, refunded), task)
     assert seen == [([], 1), ([1], 1), ([1], 1)]
     assert (refunded, stages(m, [task])) == ([1, 3], ["done"])
@@ -74,7 +74,7 @@ def test_changed_text_and_a_fresh_start_ask_again(m, ana, task):
     ana.answer(task, "yes")
     serve(m, refunding("plain", refunded, [1], "Refund $500?"), task)
     assert (refunded, [it["text"] for it in m.questions(under=task)]) == ([], ["Refund $500?"])
-    ana.answer(task, "yes")
+    ana.answer(*m.questions(under=task), "yes")
     serve(m, refunding("plain", refunded, [1], "Refund $500?"), task)
     m.ask("reopen", node=task.id)
     serve(m, refunding("plain", refunded, [1], "Refund $500?"), task)

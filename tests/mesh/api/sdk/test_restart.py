@@ -239,7 +239,7 @@ def test_a_question_of_a_part_is_answered_at_the_address_and_asked_anew_in_the_n
     for word in ("yes", "no", "yes"):
         waiter.run(handler)
         assert waiter.shown.stage == "needs_answer"
-        m.answer(waiter.task, word)
+        m.answer(*m.questions(under=waiter.task), word)
     waiter.run(handler)
 
     assert waiter.outcome == ([True, False, True], [])

@@ -29,7 +29,7 @@ def test_a_message_is_listed_until_it_is_read(m, jobs, restarts):
     assert unread(m, task) == ["1", "2", "3"]
     m.serve(handler, under=jobs, replay=True, until_empty=True)
     assert unread(m, task) == ["2", "3"]
-    m.answer(task, "yes")
+    m.answer(*m.questions(under=task), "yes")
     m.serve(handler, under=jobs, replay=True, until_empty=True)
     assert (m.show(task).stage, unread(m, task)) == ("done", ["3"])
     m.reopen(task)

@@ -124,7 +124,7 @@ async def test_the_yes_of_a_validator_does_not_look_like_a_failure(tmp_path):
         assert "blocked" not in text and "the task goes on once" in text
 
 
-async def test_the_report_asks_for_yes_or_no_while_only_confirmations_wait(tmp_path):
+async def test_the_report_asks_for_no_text_while_only_confirmations_wait(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
 
@@ -135,7 +135,7 @@ async def test_the_report_asks_for_yes_or_no_while_only_confirmations_wait(tmp_p
 
         await asking(anna)
         await asking(anna)
-        assert await hint() == "mesh answer TASK yes (or no)"
+        assert await hint() == "mesh questions, which has the command for each"
         await anna.do("ask", node=await anna.new("Order"), text="Which one?")
         await asking(anna)
         assert await hint() == "mesh answer TASK TEXT"

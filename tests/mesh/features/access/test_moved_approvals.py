@@ -43,7 +43,9 @@ class Firm:
         await self.agree()
 
     async def say_yes(self, by):
-        await getattr(self, by).do("answer", node=self.task, text="yes")
+        member = getattr(self, by)
+        question = (await member.do("show", node=self.task))["questions"][-1]["id"]
+        await member.do("answer", node=self.task, question=question, text="yes")
         await self.agree()
 
     async def would_pay(self):

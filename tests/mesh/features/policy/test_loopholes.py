@@ -77,6 +77,10 @@ async def test_the_budget_of_an_evicted_task_is_listed_while_it_has_open_subtask
 
 
 async def test_an_agent_without_approve_cannot_rerun_an_unknown_outcome(tmp_path: Path) -> None:
+    async def repeat_of(member):
+        (question,) = await member.do("questions")
+        return {"text": "repeat", "question": question["id"]}
+
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         await anna.do("voters_add", who="anna")
@@ -86,19 +90,21 @@ async def test_an_agent_without_approve_cannot_rerun_an_unknown_outcome(tmp_path
         with pytest.raises(Denied):
             await ben.do("release", "ada", node=task, force=True)
         await ben.do("ask", "runner", node=task, text=UNKNOWN_OUTCOME)
+        repeat = await repeat_of(ben)
         await ben.do("ask", "ada", node=task, text="May I?")
         for operation, arguments in (
-            ("answer", {"text": "go"}),
+            ("answer", repeat),
             ("reopen", {}),
             ("update", {"set": {"status": "in_progress"}}),
         ):
             with pytest.raises(Denied):
                 await ben.do(operation, "ada", node=task, **arguments)
-        await ben.do("answer", "@ben", node=task, text="Nothing was deployed.")
+        await ben.do("answer", "@ben", node=task, **repeat)
+        await ben.do("answer", "@ben", node=task, text="You may.")
         await ben.do("claim", "runner", node=task)
         await ben.do("ask", "runner", node=task, text=UNKNOWN_OUTCOME)
         await mesh.agree(anna, ben)
-        await anna.do("answer", "coordinator", node=task, text="Nothing again.")
+        await anna.do("answer", "coordinator", node=task, **await repeat_of(anna))
         await mesh.agree(anna, ben)
         await ben.do("claim", "runner", node=task)
         await ben.do("ask", "runner", node=task, text="Which region?")

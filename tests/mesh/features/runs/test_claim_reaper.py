@@ -78,7 +78,7 @@ async def test_exclusive_task_with_an_unknown_outcome_waits_for_a_person(tmp_pat
         await claim_reaper.release_dead_claims(anna.node)
         assert await anna.do("ready") == []
         assert [question["task"]["id"] for question in await anna.do("questions")] == [task]
-        await anna.do("answer", node=task, text="Nothing was paid.")
+        await anna.do("answer", node=task, text="repeat")
         assert (await anna.do("ready", "b", claim=True))["id"] == task
         assert (await anna.do("worker_abandon", "b", node=task))["status"] == "blocked"
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.core.errors import Denied, Precondition
+from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.workers import UNKNOWN_OUTCOME
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.voting.voters import claimed
@@ -39,9 +39,27 @@ async def test_no_leaves_it_waiting_for_a_decision(tmp_path, question, then, sta
         assert await anna.do("ready") == []
         assert len(await anna.do("questions")) == 1
 
-        await anna.do(then, node=task, **({"text": "Nothing was paid"} if then == "answer" else {}))
+        await anna.do(then, node=task, **({"text": "repeat"} if then == "answer" else {}))
         assert (await anna.do("show", node=task))["stage"] == stage
         assert await anna.do("questions") == []
+
+
+async def test_only_repeat_runs_it_again_and_a_second_time_only_by_the_questions_id(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        # As 0.11.0 words it.
+        task = await interrupted(anna, UNKNOWN_OUTCOME.partition(" Only")[0])
+        for text in ("yes", "No, it went through already."):
+            with pytest.raises(UsageError, match="only `repeat` or `no`"):
+                await anna.do("answer", node=task, text=text)
+        (question,) = (await anna.do("answer", node=task, text="Repeat."))["questions"]
+        assert (question["repeat"], question["answer"]["text"]) == (True, "yes")
+        assert await claimed(anna, task)
+        await anna.do("ask", node=task, text=UNKNOWN_OUTCOME)
+
+        with pytest.raises(Precondition, match=r"name the question"):
+            await anna.do("answer", node=task, text="repeat")
+        assert await anna.do("ready") == []
 
 
 async def test_no_answers_any_other_question_of_such_a_task(tmp_path):
@@ -56,6 +74,6 @@ async def test_an_agent_without_approve_can_neither_rerun_nor_finish_it(tmp_path
         task = await interrupted(mesh.anna, question)
         ben = await mesh.join("ben")
         with pytest.raises(Denied, match="APPROVE"):
-            await ben.do("answer", "agent", node=task, text="go on")
+            await ben.do("answer", "agent", node=task, text="repeat")
         with pytest.raises(Precondition, match="blocked"):
             await ben.do("done", "agent", node=task)

@@ -40,8 +40,8 @@ async def test_void_claim_asks_a_person_and_the_answer_frees_the_task(tmp_path, 
         assert why["wait"]["needs_person"] and why["wait"]["message"] == UNKNOWN_OUTCOME
         carl = await mesh.join("carl")
         with pytest.raises(Denied, match="APPROVE"):
-            await carl.do("answer", "agent", node=task, text="go on")
-        await anna.do("answer", node=task, text="It has not deployed anything")
+            await carl.do("answer", "agent", node=task, text="repeat")
+        await anna.do("answer", node=task, text="repeat")
         assert await claimed(anna, task)
 
 
