@@ -134,6 +134,8 @@ async def test_the_report_asks_for_no_text_while_only_confirmations_wait(tmp_pat
             return cause["hint"]
 
         await asking(anna)
+        (question,) = await anna.do("questions")
+        assert (await hint()).endswith(f"--question {question['id']} yes (or no)")
         await asking(anna)
         assert await hint() == "mesh questions, which has the command for each"
         await anna.do("ask", node=await anna.new("Order"), text="Which one?")
