@@ -24,6 +24,7 @@ _PRAGMAS: Final = """
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
     PRAGMA journal_size_limit = 8388608;
+    PRAGMA cache_size = -8192;
     PRAGMA temp_store = MEMORY;
 """
 

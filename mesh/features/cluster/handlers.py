@@ -164,7 +164,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
 
 async def _duplicates(context: Context) -> int:
     """Count the tasks that ran more than once; too few while the search index is being built."""
-    return (await ready_index(context.node) or index_of(context.node)).duplicates()
+    return (await ready_index(context.node, held=False) or index_of(context.node)).duplicates()
 
 
 def unsent(context: Context) -> int:

@@ -30,11 +30,13 @@ from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
+from mesh.worknode.lifecycle.status import status_of as replayed_status
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, last_part, part_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
+from mesh.worknode.routine import TASK, routine_kind
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import divide_steps, has_steps
@@ -126,6 +128,14 @@ class Completion(NamedTuple):
     took_s: int | None
 
 
+class TaskRuns(NamedTuple):
+    """What budgets and rates read of a task. The fields are those of `Item`."""
+
+    scope: WorknodeId | None
+    address: WorknodeId | None
+    runs: list[RunFacts]
+
+
 @define
 class Item:
     """The search index's data for one item: its columns and searchable text."""
@@ -159,6 +169,8 @@ class Item:
     address: WorknodeId | None = None
     #: Whether the rows of its parts have more of its runs.
     has_parts: bool = False
+    #: Whether it is an open routine task.
+    may_be_held: bool = False
     #: It exists to run the gates of its parent.
     is_check: bool = False
     priority: int = 0
@@ -176,6 +188,10 @@ class Item:
     duplication: tuple[str, int, bool] | None = None
     amount: float | None = None
     estimate: int | None = None
+
+    @property
+    def task_runs(self) -> TaskRuns:
+        return TaskRuns(self.scope, self.address, self.runs)
 
     def actor(self, author: NodeKey, session: bytes) -> int:
         """Return the position of an agent (node key and session) in `actors`, adding it if new."""
@@ -239,6 +255,23 @@ class ItemReader:
                 self._add_task(item, node, reader, row)
         return item
 
+    def parent_if_holdable(self, node: WorknodeId) -> WorknodeId | None:
+        """Return the parent of an open routine task without buffered writes, or else None."""
+        store = self._replica.store
+        record = store.worknodes.get(node)
+        if record is None or len(record.steps) > 1 or routine_kind(record) != TASK:
+            return None
+        is_open = replayed_status(record, record.task_state(store.order)) not in ENDED
+        parent = store.parent(node)
+        if not is_open or parent == TRASH or self._replica.pending.of_node(node):
+            return None
+        return parent
+
+    def held_runs(self, task: WorknodeId, parent: WorknodeId) -> TaskRuns:
+        """Return the runs of a held task. Their actors and fates mean nothing."""
+        runs = [self._run(0, task, run, Fate.PENDING) for run in self._handlers_runs(task)]
+        return TaskRuns(parent, None, runs)
+
     def _handlers_runs(self, task: WorknodeId) -> list[Run]:
         """Return a task's runs, except those that have only passed on the result of a part."""
         store = self._replica.store
@@ -278,6 +311,7 @@ class ItemReader:
             item.state = State.UNAPPROVED
         elif row.is_open:
             item.state = State.OPEN
+            item.may_be_held = self.parent_if_holdable(task) is not None
         else:
             item.state = State.DONE if row.status == COMPLETED else State.CANCELLED
         item.priority = row.priority
@@ -292,7 +326,7 @@ class ItemReader:
         item.is_check = checked_task(store, task) is not None
         self._add_parts(item, task)
         item.runs = [
-            self._run(item, task, run, self._fate(item, task, row, run))
+            self._run(self._actor(item, run.claim), task, run, self._fate(item, task, row, run))
             for run in self._handlers_runs(task)
         ]
         state = store.task_state(task)
@@ -302,9 +336,8 @@ class ItemReader:
             if item.address is None:
                 item.result = self._result(item, task, result)
             claim = claim_for_result(replica, task, result)
-            actor = item.actor(replica.author_of(claim.at), claim.session)
             item.completion = Completion(
-                actor,
+                self._actor(item, claim),
                 at_ms,
                 is_claimed=True,
                 is_agent=is_by_agent(replica, task, claim),
@@ -346,13 +379,16 @@ class ItemReader:
         last_ms = max(milliseconds(one.hlc) for one in state.claims.values())
         return why or Duplication.STEPS_DISCARDED, last_ms, has_discarded
 
-    def _run(self, item: Item, task: WorknodeId, run: Run, fate: Fate) -> RunFacts:
+    def _actor(self, item: Item, claim: Step) -> int:
+        return item.actor(self._replica.author_of(claim.at), claim.session)
+
+    def _run(self, actor: int, task: WorknodeId, run: Run, fate: Fate) -> RunFacts:
         last = run.result or run.end
         program = run.reported.agent
         model = run.reported.model
         has_result = run.result is not None and is_ok(run.result)
         return RunFacts(
-            actor=item.actor(self._replica.author_of(run.claim.at), run.claim.session),
+            actor=actor,
             at_ms=run.at_ms,
             last_ms=run.at_ms if last is None else max(run.at_ms, milliseconds(last.hlc)),
             is_counted=is_counted(self._replica, task, run),

@@ -9,13 +9,18 @@ be written, the index is kept in memory instead.
 A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
 and rates move the items of their period from the history to the queue of changes (`covers`). A node
 that only works on tasks indexes the rest on demand.
+
+A task changes several times before it ends. So a busy node *holds* an open routine task: it writes
+only the task's runs, and its row once the task has ended, the node is calm, or a query reads the
+table `item`. Periodic jobs read the view `unheld` instead, which never has such a task.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import accumulate, chain, islice
@@ -39,9 +44,11 @@ from mesh.features.index.items import (
     ItemReader,
     RunFacts,
     State,
+    TaskRuns,
     name_hash,
     tag,
 )
+from mesh.features.index.spent import SpentChange, write_spent
 from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -56,6 +63,11 @@ from mesh.worknode.view import kind_of
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
 PERIOD_S: Final = 5.0
+#: A node is busy if more items than this change in a period, and for so long afterwards. Guesses.
+CALM_ITEMS: Final = 250
+CALM_S: Final = 30.0
+#: The most tasks that are held: those of 20,000 agents, which a query writes in a second or two.
+HELD_MAX: Final = 20_000
 #: How long a pass gives way to calls and peers, before it takes turns with them.
 PATIENCE_S: Final = 1.0
 #: The longest wait for a change. A first query or a discarded file calls for work without one.
@@ -69,15 +81,16 @@ BLOCKING_QUEUED_MAX: Final = 4_096
 PROGRESS_S: Final = 1.0
 #: Worknodes that are indexed between two checks of the clock: changes, which are in memory, and
 #: history, which is not. Guesses.
-_STEP: Final = 16
+_STEP: Final = 48
 _HISTORY_STEP: Final = 8
 #: Worknodes that are indexed between two commits.
-_COMMIT_EVERY: Final = 512
+_COMMIT_EVERY: Final = 4_096
 #: Ids that are queued between two checks of the clock.
 _QUEUED_AT_ONCE: Final = 1_024
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
 _FIRST_SEQ: Final = -(2**62)
+_READS_ITEMS: Final = re.compile(r"\bitem\b")
 #: Queued items with their positions.
 _Due = Sequence[tuple[int, WorknodeId]]
 
@@ -113,6 +126,8 @@ class Index:
         self.written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
         self.observers: list[Callable[[WorknodeId, Item, Previous | None], None]] = []
+        #: Called after each write of runs.
+        self.run_observers: list[Callable[[list[SpentChange]], None]] = []
         #: How often the index was opened. Sums over its rows are valid for one generation.
         self.generation = 0
         #: Whether a background service completes a rebuild that no query waits for.
@@ -128,10 +143,26 @@ class Index:
         """
         Run a SQL query on the index, and return all rows.
 
+        A query of the table `item` first writes the rows of the held tasks, without yielding.
+        `current_index` writes nearly all of them in time slices.
+
         Raises IndexReset if the index is damaged or has been discarded.
         """
-        with self._guarded():
+        if self.has_held and _READS_ITEMS.search(query) and self.is_open:
+            while self.has_held:
+                self._write_oldest_held(_STEP)
+        return self._stored_rows(query, *values)
+
+    def _stored_rows(self, query: str, *values: object) -> list[Any]:
+        try:
             return self._open_tables().database.execute(query, values).fetchall()
+        except (sqlite3.DatabaseError, OSError) as error:
+            raise self._failed(error) from error
+
+    @property
+    def last_key(self) -> int:
+        """The highest key of a row."""
+        return self._open_tables().last_key
 
     def actor(self, key: int) -> Actor:
         """Return the agent (node key and session) that index rows refer to by the integer *key*."""
@@ -170,7 +201,7 @@ class Index:
 
     def duplicates(self) -> int:
         """Count the tasks that were worked on more than once."""
-        return int(self.rows("SELECT count(*) FROM item WHERE is_duplicated")[0][0])
+        return int(self.rows("SELECT count(*) FROM unheld WHERE is_duplicated")[0][0])
 
     def queue_length(self) -> int:
         """Count the items that are waiting to be indexed."""
@@ -188,7 +219,8 @@ class Index:
         query = "SELECT id FROM item INDEXED BY item_name WHERE name IN (?, ?) AND parent = ?"
         if (candidates := self._unindexed()) is None:
             return None
-        candidates.update(node for (node,) in self.rows(query, name_hash(name), ANY_NAME, parent))
+        rows = self._stored_rows(query, name_hash(name), ANY_NAME, parent)
+        candidates.update(node for (node,) in rows)
         return {node for node in candidates if self.node.replica.store.parent(node) == parent}
 
     def labelled(self, label: str) -> Iterator[WorknodeId] | None:
@@ -201,7 +233,7 @@ class Index:
         def indexed() -> Iterator[WorknodeId]:
             query = "SELECT key, id FROM item WHERE key > ? AND instr(tags, ?) LIMIT 64"
             last = 0
-            while rows := self.rows(query, last, tag("labels", label)):
+            while rows := self._stored_rows(query, last, tag("labels", label)):
                 yield from (node for _, node in rows)
                 last = rows[-1][0]
 
@@ -219,7 +251,8 @@ class Index:
             return None
         replica = self.node.replica
         replica.store.tree  # noqa: B018 - reading it applies queued moves
-        return {*due, *self._changed, *self._overlaid, *replica.pending.nodes()}
+        held = self._open_tables().held
+        return {*due, *held, *self._changed, *self._overlaid, *replica.pending.nodes()}
 
     # -- updating -------------------------------------------------------------------------------
 
@@ -271,7 +304,7 @@ class Index:
         due = self.rows(query, BLOCKING_ITEMS_MAX + 1)
         if len(due) > BLOCKING_ITEMS_MAX:
             return False
-        self._index(due)
+        self._index(due, may_hold=self.is_followed)
         self._covered_seq = last_seq
         return True
 
@@ -282,7 +315,7 @@ class Index:
         try:
             while self.is_cover_pending:
                 wanted = self.generation, self._covered_ms
-                await _refresh(self.node, history=False)
+                await _refresh(self.node, history=False, held=False)
                 # Meanwhile, another budget may have asked for a longer period.
                 self.is_cover_pending = wanted != (self.generation, self._covered_ms)
         finally:
@@ -302,7 +335,13 @@ class Index:
             yield len(nodes)
 
     async def refresh(
-        self, slices: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
+        self,
+        slices: TimeSlices,
+        *,
+        history: bool = True,
+        held: bool = True,
+        if_short: bool = False,
+        rounds: int,
     ) -> bool:
         """
         Bring the search index up to date, letting other tasks run in between.
@@ -312,6 +351,7 @@ class Index:
         Args:
             slices: Decides when to yield to the event loop.
             history: Whether to wait for the tasks of a long rebuild.
+            held: Whether to write the rows of open routine tasks, too.
             if_short: Whether to give up, and return False, if the queue is long.
             rounds: The most passes to make, since items can change during a pass.
         """
@@ -324,7 +364,10 @@ class Index:
                     self._commit()
                 return False
             first_seq = _FIRST_SEQ if history or is_short else 0
-            await self._drain(slices, progress, first_seq, last_seq)
+            may_hold = self.is_followed and not held
+            await self._drain(slices, progress, first_seq, last_seq, may_hold=may_hold)
+            if held:
+                await self.write_held(slices)
             if not self._changed and self._open_tables().last_seq == last_seq:
                 break
         return True
@@ -371,10 +414,16 @@ class Index:
 
     def _requeue(self, condition: str, *values: object) -> None:
         query = f"SELECT id FROM item WHERE {condition}"
-        self._changed.update(node for (node,) in self.rows(query, *values))
+        self._changed.update(node for (node,) in self._stored_rows(query, *values))
 
     async def _drain(
-        self, slices: TimeSlices, progress: _Progress, after_seq: int, last_seq: int
+        self,
+        slices: TimeSlices,
+        progress: _Progress,
+        after_seq: int,
+        last_seq: int,
+        *,
+        may_hold: bool,
     ) -> None:
         tables = self._open_tables()
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
@@ -382,47 +431,96 @@ class Index:
         for bounds, step in (((0, last_seq), _STEP), ((after_seq, 0), _HISTORY_STEP)):
             while self.rows(query, *bounds, 1):
                 progress.report_if_due()
-                await slices.next()
-                if self.read_lock.locked():
-                    async with self.read_lock:
-                        pass
-                await self._resume(tables)
-                if not self.read_lock.locked():
+                if await self._may_write(slices, tables):
                     with self._guarded():
-                        self._index(self.rows(query, *bounds, step))
+                        self._index(self.rows(query, *bounds, step), may_hold=may_hold)
         with self._guarded():
             self._commit()
 
-    async def _resume(self, tables: Tables) -> None:
-        """Wait for a commit in progress. Raises IndexReset if *tables* are outdated by then."""
+    async def write_held(self, slices: TimeSlices) -> None:
+        """Write the rows of the tasks that are held now. It can be cancelled and resumed."""
+        tables = self._open_tables()
+        if not (left := len(tables.held)):
+            return
+        while left > 0 and tables.held:
+            if await self._may_write(slices, tables):
+                self._write_oldest_held(_STEP)
+                left -= _STEP
+        with self._guarded():
+            self._commit()
+
+    def _write_oldest_held(self, count: int) -> None:
+        with self._guarded():
+            self._write(list(islice(self._open_tables().held, count)))
+
+    async def _may_write(self, slices: TimeSlices, tables: Tables) -> bool:
+        """
+        Give way to other work, and return whether no query is reading.
+
+        Raises IndexReset if *tables* are outdated by then.
+        """
+        await slices.next()
+        if self.read_lock.locked():
+            async with self.read_lock:
+                pass
         await self.node.settled()
         if self._tables is not tables or self._is_outdated():
             raise IndexReset("the search index is being rebuilt", hint="try again")
+        return not self.read_lock.locked()
 
-    def _index(self, due: _Due) -> None:
+    def _index(self, due: _Due, *, may_hold: bool) -> None:
         """Index consecutive items of the queue."""
         if not due:
             return
-        replica = self.node.replica
         tables = self._open_tables()
-        reader = ItemReader(replica)
-        tables.begin()
-        for _, node in due:
-            if node in replica.store.worknodes or node == replica.store.root:
-                item = reader.read(node)
-                previous = tables.write(node, item)
-                self._requeue_gated_tasks(node, item, previous)
-                for observer in self.observers:
-                    observer(node, item, previous)
-            if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
-                self._overlaid.add(node)
+        nodes = [node for _, node in due]
+        self._write(self._hold_routine(nodes) if may_hold else nodes)
         tables.dequeue(due[0][0], due[-1][0])
+        if (excess := len(tables.held) - HELD_MAX) > 0:
+            self._write_oldest_held(excess)
         before = self.written
         self.written += len(due)
         if before // _COMMIT_EVERY != self.written // _COMMIT_EVERY:
             self._commit()
         if before // REPORT_EVERY != self.written // REPORT_EVERY and not self._queue_is_short():
             self.node.log(Log("info", "index.building", (("left", self.queue_length()),)))
+
+    def _hold_routine(self, nodes: Sequence[WorknodeId]) -> list[WorknodeId]:
+        """Hold the open routine tasks among *nodes* and write their runs. Return the others."""
+        tables = self._open_tables()
+        reader = ItemReader(self.node.replica)
+        parents = {node: parent for node in nodes if (parent := reader.parent_if_holdable(node))}
+        tables.begin()
+        tables.hold(parents)
+        runs = {it: reader.held_runs(it, at) for it, at in parents.items() if it in tables.held}
+        self._write_runs(runs)
+        return [node for node in nodes if node not in runs]
+
+    def _write(self, nodes: Sequence[WorknodeId]) -> None:
+        replica = self.node.replica
+        store = replica.store
+        tables = self._open_tables()
+        reader = ItemReader(replica)
+        items = {
+            node: reader.read(node)
+            for node in nodes
+            if node in store.worknodes or node == store.root or node in tables.held
+        }
+        tables.begin()
+        previous = tables.write(items)
+        for node, item in items.items():
+            self._requeue_gated_tasks(node, item, previous.get(node))
+            for observer in self.observers:
+                observer(node, item, previous.get(node))
+        self._write_runs({node: item.task_runs for node, item in items.items()})
+        for node in nodes if replica.pending else ():
+            if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
+                self._overlaid.add(node)
+
+    def _write_runs(self, tasks: Mapping[WorknodeId, TaskRuns]) -> None:
+        if tasks and (changes := write_spent(self._open_tables().database, tasks)):
+            for observer in self.run_observers:
+                observer(changes)
 
     def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
@@ -434,7 +532,7 @@ class Index:
         known = json.loads(previous.gates) if previous and previous.gates else ()
         stamps = [hlc for hlc in item.gates if hlc not in known]
         has_moved = previous is not None and previous.parent != item.parent
-        if has_moved and self.rows("SELECT 1 FROM item WHERE gates IS NOT NULL LIMIT 1"):
+        if has_moved and self.rows("SELECT 1 FROM unheld WHERE gates IS NOT NULL LIMIT 1"):
             moves = self.node.replica.store.worknodes[node].moves
             stamps += [max((key[0] for key in moves if isinstance(key[0], int)), default=0)]
         if stamps:
@@ -504,7 +602,7 @@ class Index:
         if last > checkpoint.last or checkpoint.waiting:
             # A move can undo the move of another Worknode.
             for node in {move.child for move in replica.store.tree.moves()}:
-                stored = self.rows("SELECT parent FROM item WHERE id = ?", node)
+                stored = self._stored_rows("SELECT parent FROM item WHERE id = ?", node)
                 if stored != [(replica.store.parent(node),)] or _moved_twice(replica.store, node):
                     tables.enqueue((node,))
                 yield 1
@@ -590,7 +688,13 @@ class Index:
     @property
     def has_history(self) -> bool:
         """Whether items of a rebuild are left to index."""
-        return bool(self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"))
+        with self._guarded():
+            return self._open_tables().has_history
+
+    @property
+    def has_held(self) -> bool:
+        """Whether the rows of some open tasks are yet to be written."""
+        return self._tables is not None and bool(self._tables.held)
 
     @property
     def exists(self) -> bool:
@@ -631,6 +735,21 @@ class _Progress:
             self._due_s = trio.current_time() + PROGRESS_S
 
 
+class _Calm:
+    """Tells, once in each period, whether few items have changed for a while."""
+
+    def __init__(self, index: Index) -> None:
+        self._index = index
+        self._written = index.written
+        self._from_s = -inf
+
+    def has_lasted(self) -> bool:
+        if self._index.written - self._written > CALM_ITEMS:
+            self._from_s = trio.current_time() + CALM_S
+        self._written = self._index.written
+        return trio.current_time() >= self._from_s
+
+
 async def _acquire_with_progress(lock: trio.Lock) -> None:
     while True:
         with trio.move_on_after(PROGRESS_S):
@@ -658,31 +777,37 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
     """
     Bring *node*'s search index up to date, and return it. Cost: O(changes since last use).
 
-    If *history* is false, the index may still lack tasks during a long rebuild.
+    If *history* is false, the index may still lack tasks during a long rebuild, and the caller
+    should read only `unheld`.
     """
     index = index_of(node)
     if history:
         index.note_query()
-    await _refresh(node, history=history)
+    await _refresh(node, history=history, held=history)
     return index
 
 
-async def ready_index(node: Node) -> Index | None:
-    """Update and return *node*'s search index, or return None if that would take over a second."""
-    return index_of(node) if await _refresh(node, if_short=True) else None
+async def ready_index(node: Node, *, held: bool = True) -> Index | None:
+    """
+    Update and return *node*'s search index, or return None if its queue is long.
+
+    A caller that reads only `unheld` passes False as *held*.
+    """
+    return index_of(node) if await _refresh(node, held=held, if_short=True) else None
 
 
 async def lagging_index(node: Node, *, history: bool = True) -> Index | None:
     """
     Return *node*'s search index for a periodic job, without the changes of the last few seconds.
 
-    Return None if it is not open yet. Only a node that runs no index service updates it here.
+    The job should read only `unheld` and `spent`. Return None if the index is not open yet. Only a
+    node that runs no index service updates it here.
     With *history*, the service is asked to index the history of a rebuild, too.
     """
     index = index_of(node)
     index.wants_history |= history
     if not index.may_lag:
-        return await ready_index(node)
+        return await ready_index(node, held=False)
     return index if index.is_open else None
 
 
@@ -691,12 +816,12 @@ async def index_for(context: Context) -> Index | None:
     if not context.operation:
         return await lagging_index(context.node, history=False)
     index_of(context.node).note_query()
-    return await ready_index(context.node)
+    return await ready_index(context.node, held=False)
 
 
-async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) -> bool:
+async def _refresh(node: Node, *, history: bool = True, held: bool, if_short: bool = False) -> bool:
     refresh = partial(
-        index_of(node).refresh, query_slices(node), history=history, if_short=if_short
+        index_of(node).refresh, query_slices(node), history=history, held=held, if_short=if_short
     )
     # The index may reset twice: for a damaged file, and then if the new file is unwritable.
     for _ in range(2):
@@ -715,6 +840,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     index = index_of(node)
     index.is_maintained = not only_if_used
     index.is_followed = True
+    calm = _Calm(index)
 
     async def step() -> float | None:
         began_s = trio.current_time()
@@ -727,13 +853,17 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
             elif index.exists or not only_if_used:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
                 # Index the changes first, since they keep coming. The history can wait.
-                await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
+                patient = slices(patience_s=PATIENCE_S)
+                await index.refresh(patient, history=False, held=False, rounds=1)
                 if index.wants_history and index.has_history:
                     with trio.move_on_after(PERIOD_S):
-                        await index.refresh(slices(), rounds=1)
+                        await index.refresh(slices(), held=False, rounds=1)
+                if calm.has_lasted():
+                    with trio.move_on_after(PERIOD_S):
+                        await index.write_held(slices())
             took_s = trio.current_time() - began_s
             # A full pause after a long pass would make the next one longer still.
-            if took_s > PATIENCE_S:
+            if took_s > PATIENCE_S or index.has_held:
                 return max(0.0, PERIOD_S - took_s)
             return None
         return PERIOD_S

@@ -60,7 +60,7 @@ def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool
 
 def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
     """Divide the index's row keys into page-sized ranges, for `key BETWEEN ? AND ?`."""
-    last = index.rows("SELECT max(key) FROM item")[0][0] or 0
+    last = index.last_key
     return ((first, first + PAGE_ROWS - 1) for first in range(1, last + 1, PAGE_ROWS))
 
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 from capability.ids import WorknodeId
-from crdt.codec import INT_MAX, decode_trusted, encode_valid
+from crdt.codec import decode_trusted, encode_valid
 from crdt.errors import CodecError
 from mesh.features.agents.usage import Used
-from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
+from mesh.features.index import spent
+from mesh.features.index.items import MEMORY_KINDS, Actor, Completion, Item, RunFacts, State
+from mesh.features.index.spent import parameters
 
 #: True of every row with an `amount`, which `facts` has as a JSON list, and of few others.
 MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
@@ -22,7 +25,7 @@ _ACTORS_CACHED: Final = 16_384
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
 _TABLES: Final = f"""
-    CREATE TABLE item (  -- format 7
+    CREATE TABLE item (  -- format 8
         key INTEGER PRIMARY KEY,
         id BLOB NOT NULL UNIQUE,
         parent BLOB,
@@ -47,8 +50,11 @@ _TABLES: Final = f"""
         tags TEXT NOT NULL,
         batch TEXT,
         address BLOB,  -- for a part: the task to which its runs belong
+        may_be_held INTEGER NOT NULL,  -- an open routine task
         facts BLOB NOT NULL
     );
+    CREATE VIEW unheld AS SELECT * FROM item WHERE NOT may_be_held;
+    CREATE TABLE held (seq INTEGER PRIMARY KEY, id BLOB NOT NULL, parent BLOB NOT NULL);
     CREATE INDEX item_place ON item (parent, place);
     CREATE INDEX item_name ON item (name);
     CREATE INDEX item_ended ON item (ended_ms) WHERE state > {State.OTHER};
@@ -58,11 +64,6 @@ _TABLES: Final = f"""
     CREATE INDEX item_address ON item (address) WHERE address IS NOT NULL;
     CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
-    CREATE TABLE spent (  -- the runs that count against budgets
-        at_ms INTEGER, item INTEGER, number INTEGER, tokens INTEGER, cost INTEGER, unpriced INTEGER,
-        estimated INTEGER,
-        PRIMARY KEY (at_ms, item, number)
-    ) WITHOUT ROWID;
     CREATE TABLE actor (
         key INTEGER PRIMARY KEY, author BLOB, session BLOB, UNIQUE (author, session)
     );
@@ -76,12 +77,12 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 25)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 26)})"
 
 
 def schema() -> list[str]:
     """Return the SQL that creates the index."""
-    return [_TABLES, _WORDS]
+    return [_TABLES, spent.TABLE, _WORDS]
 
 
 class Facts(NamedTuple):
@@ -127,41 +128,19 @@ class Facts(NamedTuple):
             ) from error
 
 
-class Spent(NamedTuple):
-    """The model tokens and cost of one attempt at a task, as charged to spending budgets."""
-
-    at_ms: int
-    number: int
-    tokens: int
-    cost_micros: int
-    is_unpriced: bool
-    estimated_micros: int | None
-
-
-def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
-    """Return the token usage and cost of each attempt at a task that is charged to budgets."""
-    return [
-        Spent(
-            run.at_ms,
-            number,
-            min(run.used.tokens or 0, INT_MAX),
-            run.used.cost_micros or 0,
-            # An agent that was killed, or that reports nothing, has cost something too.
-            run.used.is_unpriced or (bool(run.program) and run.used.cost_micros is None),
-            run.used.estimated_micros,
-        )
-        for number, run in enumerate(run for run in runs if run.is_counted)
-    ]
-
-
 class Previous(NamedTuple):
     """Selected columns of an item's index row as they were before the item was reindexed."""
 
-    key: int
+    #: None for a task that was held before it had a row.
+    key: int | None
     parent: WorknodeId | None
     scope: WorknodeId | None
     gates: str | None
-    spent: list[Spent]
+
+
+class _Held(NamedTuple):
+    seq: int
+    parent: WorknodeId
 
 
 class Tables:
@@ -172,6 +151,15 @@ class Tables:
         self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
         #: The highest position in the queue so far.
         self.last_seq: int = database.execute("SELECT max(0, max(seq)) FROM due").fetchone()[0] or 0
+        self.last_key: int = database.execute("SELECT max(key) FROM item").fetchone()[0] or 0
+        rows = database.execute("SELECT seq, id, parent FROM held ORDER BY seq").fetchall()
+        #: The tasks of which only `spent` is up to date, the oldest first.
+        self.held: dict[WorknodeId, _Held] = {task: _Held(seq, at) for seq, task, at in rows}
+        self._last_held: int = rows[-1][0] if rows else 0
+
+    @property
+    def has_history(self) -> bool:
+        return bool(self.database.execute("SELECT 1 FROM due WHERE seq < 0 LIMIT 1").fetchone())
 
     def begin(self) -> None:
         """Start a transaction unless one is open."""
@@ -184,8 +172,9 @@ class Tables:
         if rows:
             self.begin()
             self.last_seq += len(rows)
-            ids = [(node,) for _, node in rows]
-            self.database.executemany("DELETE FROM due WHERE id = ? AND seq < 0", ids)
+            if self.has_history:
+                ids = [(node,) for _, node in rows]
+                self.database.executemany("DELETE FROM due WHERE id = ? AND seq < 0", ids)
             self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
     def dequeue(self, first_seq: int, last_seq: int) -> None:
@@ -202,27 +191,60 @@ class Tables:
         self.begin()
         self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
-    def _previous(self, node: WorknodeId) -> Previous | None:
-        query = "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?"
-        row = self.database.execute(query, (node,)).fetchone()
-        return row and Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
+    def hold(self, parents: Mapping[WorknodeId, WorknodeId]) -> None:
+        """Hold these tasks, except those whose present rows can be seen in `unheld`."""
+        new = [task for task in parents if task not in self.held]
+        query = f"SELECT id FROM unheld WHERE id IN ({parameters(new)})"
+        visible = {task for (task,) in self.database.execute(query, new)}
+        rows = []
+        for task in filterfalse(visible.__contains__, new):
+            self._last_held += 1
+            self.held[task] = _Held(self._last_held, parents[task])
+            rows.append((self._last_held, task, parents[task]))
+        self.database.executemany("INSERT INTO held VALUES (?, ?, ?)", rows)
 
-    def write(self, node: WorknodeId, item: Item) -> Previous | None:
-        """Store the index row *item* under the id *node*; return the replaced row, if any."""
-        execute = self.database.execute
-        if (previous := self._previous(node)) is not None:
-            # REPLACE would open a savepoint, at which FTS5 writes a segment for each item.
-            execute("DELETE FROM item WHERE key = ?", (previous.key,))
-        key = execute(_WRITE, (previous and previous.key, node, *self._columns(item))).lastrowid
-        assert key is not None
-        self._write_text(key, item)
-        self._write_spent(key, previous.spent if previous else [], spent_by(item.runs))
-        if item.words or (previous and item.state is State.OTHER):
-            execute("DELETE FROM words WHERE rowid = ?", (key,))
-            if item.words:
-                insert = "INSERT INTO words (rowid, title, text, error) VALUES (?, ?, ?, ?)"
-                execute(insert, (key, *item.words))
+    def write(self, items: Mapping[WorknodeId, Item]) -> dict[WorknodeId, Previous]:
+        """Store the rows of some items, and return what was known of them before."""
+        previous = self._release(items)
+        query = (
+            "SELECT id, key, parent, coalesce(scope, parent), gates, kind, text, title "
+            f"FROM item CROSS JOIN text USING (key) WHERE id IN ({parameters(items)})"
+        )
+        stored = {row[0]: row[1:] for row in self.database.execute(query, tuple(items))}
+        rows = []
+        texts = []
+        for node, item in items.items():
+            if node in stored:
+                *columns, kind, text, title = stored[node]
+                previous[node] = Previous(*columns)
+                key = columns[0]
+            else:
+                kind = text = title = None
+                key = self.last_key = self.last_key + 1
+            rows.append((key, node, *self._columns(item)))
+            if (text, title) != (item.text, item.title):
+                texts.append((key, item.text, item.title))
+            if item.words or kind in MEMORY_KINDS:
+                self._write_words(key, item)
+        executemany = self.database.executemany
+        # REPLACE would open a savepoint, at which FTS5 writes a segment for each item.
+        executemany("DELETE FROM item WHERE key = ?", [row[:1] for row in stored.values()])
+        executemany(_WRITE, rows)
+        executemany("REPLACE INTO text VALUES (?, ?, ?)", texts)
         return previous
+
+    def _release(self, nodes: Iterable[WorknodeId]) -> dict[WorknodeId, Previous]:
+        held = {node: self.held.pop(node) for node in nodes if node in self.held}
+        self.database.executemany(
+            "DELETE FROM held WHERE seq = ?", [it[:1] for it in held.values()]
+        )
+        return {task: Previous(None, it.parent, it.parent, None) for task, it in held.items()}
+
+    def _write_words(self, key: int, item: Item) -> None:
+        self.database.execute("DELETE FROM words WHERE rowid = ?", (key,))
+        if item.words:
+            insert = "INSERT INTO words (rowid, title, text, error) VALUES (?, ?, ?, ?)"
+            self.database.execute(insert, (key, *item.words))
 
     def _columns(self, item: Item) -> tuple[object, ...]:
         keys = [self._actor_key(actor) for actor in item.actors]
@@ -258,23 +280,9 @@ class Tables:
             item.tags,
             item.batch,
             item.address,
+            item.may_be_held,
             encode_valid(facts),
         )
-
-    def _write_spent(self, key: int, old: list[Spent], new: list[Spent]) -> None:
-        if old != new:
-            for run in old:
-                delete = "DELETE FROM spent WHERE at_ms = ? AND item = ?"
-                self.database.execute(delete, (run.at_ms, key))
-            for run in new:
-                insert = "REPLACE INTO spent VALUES (?, ?, ?, ?, ?, ?, ?)"
-                self.database.execute(insert, (run.at_ms, key, *run[1:]))
-
-    def _write_text(self, key: int, item: Item) -> None:
-        execute = self.database.execute
-        old = execute("SELECT text, title FROM text WHERE key = ?", (key,)).fetchone()
-        if old != (item.text, item.title):
-            execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
 
     def _add_actor(self, actor: Actor) -> int:
         execute = self.database.execute

@@ -135,10 +135,10 @@ class _Tallies:
         index.observers.append(self._observe)
 
     def _observe(self, _node: WorknodeId, item: Item, previous: Previous | None) -> None:
-        if previous is not None:
+        if previous is not None and previous.key is not None:
             self._by_page.pop(first_key_of_page(previous.key), None)
         if item.address is not None and self._by_page:
-            for (key,) in self._index.rows("SELECT key FROM item WHERE id = ?", item.address):
+            for (key,) in self._index.rows("SELECT key FROM unheld WHERE id = ?", item.address):
                 self._by_page.pop(first_key_of_page(key), None)
 
     def of_page(self, keys: tuple[int, int]) -> list[Tally]:

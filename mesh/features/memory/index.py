@@ -63,7 +63,7 @@ class MemoryIndex:
 
     def _newest(self, column: str, where: Where) -> Iterator[tuple[int, int, WorknodeId]]:
         query = (
-            f"SELECT {column}, key, id FROM item "
+            f"SELECT {column}, key, id FROM unheld "
             f"WHERE {where.sql} AND ({column}, key) < (?, ?) "
             f"ORDER BY {column} DESC, key DESC LIMIT {_PAGE_ROWS}"
         )
@@ -116,7 +116,7 @@ class MemoryIndex:
         if not terms:
             return []
         rows = self.index.rows(
-            "SELECT id, kind FROM words CROSS JOIN item ON item.key = words.rowid "
+            "SELECT id, kind FROM words CROSS JOIN unheld ON unheld.key = words.rowid "
             "WHERE words MATCH ? ORDER BY bm25(words, 4.0), created_hlc DESC LIMIT ?",
             f"{column} : ({terms})",
             CANDIDATES_MAX,

@@ -57,9 +57,9 @@ _TITLE_CHARACTERS_MAX: Final = 60
 #: Entries in each list of the report's notice.
 _LISTED_MAX: Final = 5
 _DOMAIN: Final = b"worknode-mesh notice"
-_LATEST_RUNS: Final = """
-    SELECT facts FROM item
-    WHERE key IN (SELECT item FROM spent WHERE at_ms > ? ORDER BY at_ms DESC LIMIT 100)
+_LATEST_RUN: Final = """
+    SELECT max(at_ms) FROM (SELECT * FROM spent WHERE at_ms > ? ORDER BY at_ms DESC LIMIT 100)
+    WHERE is_agent
 """
 
 
@@ -208,8 +208,7 @@ async def latest_run_ms(context: Context, after_ms: int) -> int:
     """Return when an agent last began a run or reported on one, or *after_ms* if that is later."""
     if (index := await lagging_index(context.node)) is None:
         return after_ms
-    runs = (run for (data,) in index.rows(_LATEST_RUNS, after_ms) for run in index.facts(data).runs)
-    return max([after_ms, *(run.at_ms for run in runs if run.is_agent and run.is_counted)])
+    return index.rows(_LATEST_RUN, after_ms)[0][0] or after_ms
 
 
 async def report_notice(context: Context, since_ms: int, *, is_idle: bool) -> Notice:

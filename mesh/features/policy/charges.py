@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import sqlite3
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -17,7 +16,6 @@ from crdt.codec import INT_MAX
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import index_of
 from mesh.features.index.subtrees import PAGE_ROWS
-from mesh.features.index.tables import Facts
 from mesh.features.policy.pruned_spending import Amounts, Charge, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import Spending
@@ -29,16 +27,13 @@ from mesh.worknode.names import WorknodeRef, reference
 
 COSTLIEST_MAX: Final = 3
 _RUNS: Final = """
-    SELECT coalesce(scope, parent), id, coalesce(address, id), at_ms, tokens,
-        cost + coalesce(estimated, 0)
-    FROM spent CROSS JOIN item ON item.key = spent.item
-    WHERE at_ms > ? AND at_ms <= ? ORDER BY at_ms
+    SELECT scope, task, coalesce(address, task), at_ms, tokens, cost + coalesce(estimated, 0)
+    FROM spent WHERE at_ms > ? AND at_ms <= ? ORDER BY at_ms
 """
 _PAGE_END: Final = "SELECT at_ms FROM spent WHERE at_ms > ? ORDER BY at_ms LIMIT 1 OFFSET ?"
 _UNREPORTED: Final = """
-    SELECT DISTINCT coalesce(scope, parent), id, coalesce(address, id), facts
-    FROM spent CROSS JOIN item ON item.key = spent.item
-    WHERE at_ms > ? AND NOT tokens AND NOT cost AND NOT unpriced ORDER BY at_ms DESC
+    SELECT scope, task, coalesce(address, task) FROM spent
+    WHERE at_ms > ? AND is_silent ORDER BY at_ms DESC
 """
 
 
@@ -113,13 +108,10 @@ def failed_without_usage(node: Node, spending: Spending) -> Unreported | None:
     since_ms = -1 if period_s is None else node.now().wall_ms - 1_000 * period_s
     is_inside = cache(partial(_is_inside, node, root))
     runs = Counter[WorknodeId]()
-    with suppress(IndexReset, sqlite3.DatabaseError):
-        for scope, item, task, facts in index_of(node).rows(_UNREPORTED, since_ms):
-            for run in Facts.decode(facts).runs if item == root or is_inside(scope) else ():
-                is_silent = run.used.tokens is None and run.used.cost_micros is None
-                # Those of a coding agent count as runs of unknown cost.
-                if run.has_failed and is_silent and not run.program and run.at_ms > since_ms:
-                    runs[task] += 1
+    with suppress(IndexReset):
+        for scope, item, task in index_of(node).rows(_UNREPORTED, since_ms):
+            if item == root or is_inside(scope):
+                runs[task] += 1
     named = [reference(node.replica, task) for task in list(runs)[:COSTLIEST_MAX]]
     return {"runs": runs.total(), "tasks": named} if runs else None
 

@@ -22,9 +22,8 @@ from capability.ops import NS_PLAN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.features.agents.usage import is_counted, runs_of
-from mesh.features.index.items import Item
 from mesh.features.index.service import Index, index_of
-from mesh.features.index.tables import Previous
+from mesh.features.index.spent import SpentChange
 from mesh.features.policy.gates import review_gates
 from mesh.features.policy.pruned_spending import PrunedSpending
 from mesh.node.node import Node
@@ -44,10 +43,7 @@ RATE: Final = (NS_PLAN, "_rate")
 _EMPTY_WINDOWS_MAX: Final = 64
 #: Stands for the tasks of pruned runs.
 _PRUNED: Final = WorknodeId(b"")
-_RECENT: Final = """
-    SELECT id, coalesce(scope, parent), at_ms FROM spent CROSS JOIN item ON item.key = spent.item
-    WHERE at_ms > ?
-"""
+_RECENT: Final = "SELECT task, scope, at_ms FROM spent WHERE at_ms > ?"
 
 
 class Rate(NamedTuple):
@@ -218,8 +214,8 @@ class Starts:
         if rate.period_s not in covered and not index.covers(now_ms - 1_000 * rate.period_s):
             return None
         covered.add(rate.period_s)
-        if self._observe not in index.observers:
-            index.observers.append(self._observe)
+        if self._observe not in index.run_observers:
+            index.run_observers.append(self._observe)
         window = self._windows.get(rate.subtree)
         if rate.swarm is not None:
             window = self._tenants(index, rate._replace(subtree=rate.swarm)).of(rate.subtree)
@@ -273,15 +269,14 @@ class Starts:
         self._windows[rate.subtree] = window
         return window
 
-    def _observe(self, task: WorknodeId, item: Item, _: Previous | None) -> None:
-        if not item.runs:
-            return
-        above = [] if item.scope is None else lineage(self.node.replica.store, item.scope)
-        own = map(self._windows.get, (task, *above))
-        of_tenants = (windows.above(above) for windows in self._of_tenants.values())
-        for window in filter(None, (*own, *of_tenants)):
-            window.replace(task, _starts_ms(self.node, task))
-            window.expire(self.node.now().wall_ms)
+    def _observe(self, changes: list[SpentChange]) -> None:
+        for task, scope, _, _ in changes:
+            above = [] if scope is None else lineage(self.node.replica.store, scope)
+            own = map(self._windows.get, (task, *above))
+            of_tenants = (windows.above(above) for windows in self._of_tenants.values())
+            for window in filter(None, (*own, *of_tenants)):
+                window.replace(task, _starts_ms(self.node, task))
+                window.expire(self.node.now().wall_ms)
 
 
 def _starts_ms(node: Node, task: WorknodeId) -> list[int]:

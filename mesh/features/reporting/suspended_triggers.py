@@ -11,7 +11,7 @@ from mesh.operations.context import Context
 from mesh.triggers.trigger import KIND, read_trigger
 from mesh.worknode.names import short_id
 
-_TRIGGERS: Final = f"SELECT id FROM item WHERE state = {State.OTHER} AND kind = ?"  # noqa: S608
+_TRIGGERS: Final = f"SELECT id FROM unheld WHERE state = {State.OTHER} AND kind = ?"  # noqa: S608
 
 
 async def suspension_warnings(context: Context) -> list[str]:

@@ -126,8 +126,8 @@ async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(redacted, 
     async with redacted(runs=9) as (anna, old, _):
         index, drain = service.index_of(anna.node), service.Index._drain
 
-        async def drain_and_ask_for_more(*arguments):
-            await drain(*arguments)
+        async def drain_and_ask_for_more(*arguments, **options):
+            await drain(*arguments, **options)
             assert not index.covers(0)
 
         assert not index.covers(clock.wall_ms() - 86_400_000)
