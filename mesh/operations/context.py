@@ -140,11 +140,12 @@ class Context:
         """Return the full JSON document of an item."""
         return self.views().view(worknode_id)
 
-    def response(self, worknode_id: WorknodeId) -> WorknodeSummary:
+    def response(self, worknode_id: WorknodeId, views: Views | None = None) -> WorknodeSummary:
         """Return an item as JSON: a summary or all of it, as the caller asked."""
         if self.token is not None and not self.can_see(worknode_id):
             raise outside_subtree_error(self.token, id_text(worknode_id))
-        return self.views().brief(worknode_id) if self.is_short else self.view(worknode_id)
+        views = views or self.views()
+        return views.brief(worknode_id) if self.is_short else views.view(worknode_id)
 
     def labels(self) -> Callable[[NodeKey], str]:
         """

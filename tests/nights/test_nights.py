@@ -243,7 +243,7 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
     [
         ("runs.run_stops.work_ahead", 2, "a costly task yields"),
         ("policy.spending.per_task_micros", 1, "a limit per task holds"),
-        ("tasks.claiming.claims.awaits_its_machine", 1, "a stopped task returns to its session"),
+        ("tasks.claiming.search.awaits_its_machine", 1, "a stopped task returns to its session"),
     ],
 )
 def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_path, monkeypatch):

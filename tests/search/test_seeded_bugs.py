@@ -57,7 +57,7 @@ BUGS = {
         scenario(LONG_STEP, (1, "silence", "b"), (40, "heal", "b")) | {"heartbeat_s": 0.5},
     ),
     "majority_repeats": Bug(
-        "mesh.features.tasks.claiming.claims.must_skip_attempt",
+        "mesh.features.tasks.claiming.best_claims.must_skip_attempt",
         returning(False),
         scenario([["sleep", 2], *LONG_STEP], (1, "silence", "b"), (30, "heal", "b")),
     ),

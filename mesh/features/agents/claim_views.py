@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, Literal, TypedDict
 
 from capability.ids import NodeKey, WorknodeId, session_id
@@ -26,7 +26,7 @@ from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.locks import LOCK
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
-from mesh.worknode.parts import address_of, current_part, part_of
+from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.reading import read_fields, register
 from mesh.worknode.redaction import redacted
 from mesh.worknode.store import STATUS
@@ -243,22 +243,36 @@ def claim_outcome(state: TaskState, claim: Step) -> str | None:
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Describe a task for output, with its current claim (or the caller's last) and its results."""
+    return work_views(context, [task_id])[0]
+
+
+def work_views(context: Context, task_ids: Iterable[WorknodeId]) -> list[WorkView]:
+    """Return the `work_view` of each task. They share the paths and names of their ancestors."""
+    context.node.tasks.refresh()
+    views = context.views()
+    caller = Caller.of(context)
+    return [
+        {
+            **context.response(task_id, views),
+            **_optional_keys(context, task_id),
+            "claim": claim_view(context, task_id, caller),
+            **results_of(context, task_id),
+        }
+        for task_id in task_ids
+    ]
+
+
+def _optional_keys(context: Context, task_id: WorknodeId) -> _Optional:
     replica = context.node.replica
     optional: _Optional = {"has_input": True} if has_input(replica, task_id) else {}
     if (part := part_of(replica.store, task_id)) is not None:
         optional["part_of"] = {"address": id_text(part.address), "number": part.number}
-    context.node.tasks.refresh()
     if (tenant := context.node.tasks.tenant_of(task_id)) is not None:
         optional["tenant"] = title_of(replica, tenant)
-    lock = register(replica, address_of(replica.store, task_id), NS_PLAIN, LOCK)
+    lock = register(replica, part.address if part else task_id, NS_PLAIN, LOCK)
     if isinstance(lock, str):
         optional["lock"] = redacted(replica, lock)
-    return {
-        **context.response(task_id),
-        **optional,
-        "claim": claim_view(context, task_id, Caller.of(context)),
-        **results_of(context, task_id),
-    }
+    return optional
 
 
 def results_of(context: Context, task_id: WorknodeId) -> Results:

@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
-from typing import Any, Final, NotRequired, TypedDict
+from typing import Any, Final, NamedTuple, NotRequired, TypedDict
 from weakref import WeakValueDictionary
 
 import trio
@@ -23,7 +23,7 @@ from capability.entry import LANE_DATA
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
-from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
+from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.events import Event
 from mesh.core.sessions import is_detected, process_in
 from mesh.core.writes import FinishTask, ReleaseTask
@@ -47,10 +47,12 @@ from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_aliv
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
 from mesh.features.tasks.claiming import hiccups
-from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best, confirm
+from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_some
+from mesh.features.tasks.claiming.claims import confirm
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.claiming.rates import next_room_s
 from mesh.features.tasks.claiming.ready import count, offered
+from mesh.features.tasks.claiming.search import Search, Selection
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off, release_count
 from mesh.features.tasks.steering.step_questions import about_to_resume
 from mesh.features.tasks.steering.trust import LocalTrust
@@ -65,6 +67,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_registry import Registration
+from mesh.swarm.head_starts import HeadStarts
 from mesh.worknode import stops
 from mesh.worknode.gates import VALIDATE
 from mesh.worknode.obstacles import column_of
@@ -84,6 +87,8 @@ _FOLLOWER_POLL_S: Final = 10.0
 _REST_PER_SEARCH: Final = 9
 #: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
 _CATCH_UP_S: Final = 10.0
+#: The most tasks of one claim, so that it fits into an entry and keeps the node for little time.
+_CLAIMED_MAX: Final = 128
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
 SKIP_S: Final = 30.0
 #: After this many takeovers of a task, each further one uses an attempt, since the task may be what
@@ -130,6 +135,13 @@ class Loop:
     groups: GroupChoice = field(factory=GroupChoice)
 
 
+class Claimed(NamedTuple):
+    """The tasks that a wait has claimed. Without any, *is_empty* says that no work remains."""
+
+    tasks: list[WorkView]
+    is_empty: bool = False
+
+
 class _NeedsVoters(Exception):
     """The selected task is exclusive, so its claim may take long."""
 
@@ -168,6 +180,8 @@ class _Waiter:
     queue: WorkerQueue
     deadline_s: float
     may_ask_voters: bool = True
+    #: How many tasks to claim together.
+    most: int = 1
     #: Set for a loop of the SDK, which runs no command.
     loop: Loop | None = None
     #: Whether to pass over a task on which another node has a head start, instead of sleeping until
@@ -184,6 +198,7 @@ class _Waiter:
     _has_news: bool = False
     _is_recalled: bool = False
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
+    #: The first task of each selection of the latest search.
     _selected: list[WorknodeId] = field(factory=list)
     _groups: GroupChoice = field(init=False)
 
@@ -193,7 +208,7 @@ class _Waiter:
     def task_filter(self) -> TaskFilter:
         return evolve(TaskFilter.of(self.args), accept=self.loop.accept if self.loop else None)
 
-    async def run(self) -> WorkerClaim:
+    async def run(self) -> Claimed:
         task_filter = self.task_filter()
         values = [value for name, value in self.args.items() if name != "seconds"]
         key = repr([*values, self.loop is None, task_filter.accept is None, str(self._groups)])
@@ -216,12 +231,12 @@ class _Waiter:
                 if missing:
                     await self._wait_for(missing)
                 elif is_empty:
-                    return {"task": None, "empty": True}
+                    return Claimed([], is_empty=True)
                 else:
                     await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
                     break
-            return {"task": None, "empty": False}
+            return Claimed([])
         finally:
             self._turn.close()
             self.queue.waiters.discard(self)
@@ -238,17 +253,18 @@ class _Waiter:
         with self._sleep:
             await provisional.finish(missing)
 
-    async def _claim_once_caught_up(self, task_filter: TaskFilter) -> WorkerClaim | None:
+    async def _claim_once_caught_up(self, task_filter: TaskFilter) -> Claimed | None:
         """Like `claim`, but wait if the node is catching up; end the request if that takes long."""
         while not self._is_recalled:
             self._sleep = trio.CancelScope()
             with suppress(CatchingUp):
-                return await self.claim(task_filter)
+                tasks = await self.claim(task_filter)
+                return Claimed(tasks) if tasks else None
             with self._sleep:
                 if not await catch_up(self.context.node, _CATCH_UP_S):
                     self.context.warn(why_claims_wait(self.context.node))
                     break
-        return {"task": None, "empty": False}
+        return Claimed([])
 
     def recall(self) -> None:
         """
@@ -260,8 +276,8 @@ class _Waiter:
         self._is_recalled = True
         self._sleep.cancel()
 
-    async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
-        """Search once, and claim the best task that can be claimed."""
+    async def claim(self, task_filter: TaskFilter) -> list[WorkView]:
+        """Search once, and claim the best tasks that can be claimed."""
         node = self.context.node
         require_not_revoked(self.context)  # Otherwise its worker would wait in vain.
         await refresh_backlog(node, TimeSlices(node))
@@ -273,22 +289,13 @@ class _Waiter:
         while True:
             self._selected.clear()
             self._head_start_end_s = math.inf
-            accept = self._accept(task_filter)
-            wanted = self._groups.narrowed(self.context, task_filter)
-            wanted = evolve(wanted, accept=accept, is_loop=True, remembers=True)
+            search = self._search(task_filter)
             hiccups.warn_if_alone(self.context)
             has_peers = bool(node.beats.links)
-            node.services.get(Jobs).note(self.context.session, wanted)
+            node.services.get(Jobs).note(self.context.session, search.task_filter)
             try:
-                view = await claim_best(
-                    self.context,
-                    wanted,
-                    options,
-                    will_retry=True,
-                    may_wait=False,
-                    on_selected=self._on_selected,
-                    on_head_start=self._on_head_start if self.keeps_looking else None,
-                    left_to_regions=partial(left_to_their_regions, self.context),
+                views = await claim_some(
+                    search, options, may_wait=False, on_selection=self._on_selection
                 )
             except (Denied, Unavailable, Unknown) as error:
                 if not self._selected or node.failure is not None or isinstance(error, CatchingUp):
@@ -299,31 +306,45 @@ class _Waiter:
                 if isinstance(error, Unknown):
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
-            else:
-                is_refused = view is None and bool(self._selected)
-                if is_refused and node.replica.recovery.is_active:
-                    # The search mistakes a restored node's refusal to write for a lost race. This
-                    # call raises that refusal, so that the worker learns the cause.
-                    node.replica.writer.may_write(LANE_DATA)
-                # After a race, claims of a ready task are refused until the reconciler has set its
-                # status. So if one search has selected a task twice in vain, skip it briefly.
-                if is_refused and self._selected[-1] in self._selected[:-1]:
-                    self.queue.withhold(self._selected[-1], _POLL_S)
-                if view is None:
-                    self._wake_named_agents()
-                    return None
-                if await _fail_if_taken_too_often(self.context, view):
-                    continue
-                task, attempt = _run_of(view)
-                may_start = await self._outlasts_hiccup(task, attempt)
-                is_paused = may_start and has_peers and await _release_if_paused(self.context, task)
-                return self._hand_out(view) if may_start and not is_paused else None
+                continue
+            if not views:
+                self._after_vain_search()
+                return []
+            views = [it for it in views if not await _fail_if_taken_too_often(self.context, it)]
+            if views:
+                return [it for it in views if await self._may_start(it, has_peers=has_peers)]
 
-    def _hand_out(self, view: WorkView) -> WorkerClaim:
-        if self.loop is None:
-            return _claimed(self.context, view)
-        _note_run(self.context, view, is_supervised=False)
-        return {"task": view, "empty": False}
+    def _search(self, task_filter: TaskFilter) -> Search:
+        context = self.context
+        accept = self._accept(task_filter)
+        wanted = self._groups.narrowed(context, task_filter)
+        return Search(
+            context,
+            evolve(wanted, accept=accept, is_loop=True, remembers=True),
+            most=self.most,
+            will_retry=True,
+            head_starts=context.services.get(HeadStarts) if self.keeps_looking else None,
+            left_to_regions=partial(left_to_their_regions, context),
+            on_selected=self._on_selected,
+        )
+
+    def _after_vain_search(self) -> None:
+        node = self.context.node
+        if self._selected and node.replica.recovery.is_active:
+            # The search mistakes a restored node's refusal to write for a lost race. This call
+            # raises that refusal, so that the worker learns the cause.
+            node.replica.writer.may_write(LANE_DATA)
+        # After a race, claims of a ready task are refused until the reconciler has set its status.
+        # So if one search has selected a task twice in vain, skip it briefly.
+        if self._selected and self._selected[-1] in self._selected[:-1]:
+            self.queue.withhold(self._selected[-1], _POLL_S)
+        self._wake_named_agents()
+
+    async def _may_start(self, view: WorkView, *, has_peers: bool) -> bool:
+        task, attempt = _run_of(view)
+        if not await self._outlasts_hiccup(task, attempt):
+            return False
+        return not (has_peers and await _release_if_paused(self.context, task))
 
     async def _outlasts_hiccup(self, task: WorknodeId, attempt: int) -> bool:
         """
@@ -388,18 +409,20 @@ class _Waiter:
 
         return accept
 
-    def _on_head_start(self, remaining_s: float) -> None:
-        self._head_start_end_s = trio.current_time() + remaining_s
-
     def _on_selected(self, task: WorknodeId) -> None:
         if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
             raise _NeedsVoters
-        self._selected.append(task)
         self._groups.note_selected(self.context.node, task)
         if self.loop is not None:
             self.loop.on_selected(task)
-        self._events = None
-        self._turn.close()
+
+    def _on_selection(self, selection: Selection) -> None:
+        if selection.tasks:
+            self._selected.append(selection.tasks[0])
+            self._events = None
+            self._turn.close()
+        elif selection.pause_s:
+            self._head_start_end_s = trio.current_time() + selection.pause_s
 
     async def _wait(self, line: trio.StrictFIFOLock) -> None:
         """
@@ -517,27 +540,10 @@ def _run_of(view: WorkView) -> RunId:
     return task, held["attempt"]
 
 
-def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> WorknodeId:
-    task, attempt = _run_of(view)
-    context.services.get(RunningTasks).note(context, (task, attempt), is_supervised=is_supervised)
-    return task
-
-
-def _still_held(context: Context, claimed: list[WorkView]) -> list[WorkView]:
-    """Return the *claimed* tasks whose claims still hold. The others' runs never begin."""
-    held = []
-    for view in claimed:
-        run = _run_of(view)
-        if holds_attempt(context, *run):
-            held.append(view)
-        else:
-            context.services.get(RunningTasks).finish(run)
-    return held
-
-
 def _claimed(context: Context, view: WorkView) -> WorkerClaim:
     replica = context.node.replica
-    task = _note_run(context, view, is_supervised=True)
+    task, attempt = _run_of(view)
+    context.services.get(RunningTasks).note(context, (task, attempt), is_supervised=True)
     return {
         "task": view,
         "empty": False,
@@ -592,7 +598,8 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     if (held := await held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)
-    return await _Waiter(context, args, queue, _deadline_s(context, args)).run()
+    tasks, is_empty = await _Waiter(context, args, queue, _deadline_s(context, args)).run()
+    return _claimed(context, tasks[0]) if tasks else {"task": None, "empty": is_empty}
 
 
 def _deadline_s(context: Context, args: WorkerClaimArgs) -> float:
@@ -600,72 +607,17 @@ def _deadline_s(context: Context, args: WorkerClaimArgs) -> float:
     return trio.current_time() + (args["seconds"] if may_wait else 0)
 
 
-async def claim_several(
-    context: Context, args: WorkerClaimArgs, most: int, loop: Loop
-) -> tuple[list[WorkView], bool]:
-    """
-    Wait in line for one task, and claim up to *most*. Also return whether no work remains.
-
-    The further claims run concurrently with the first, so all need only one commit and one wait for
-    peers.
-    """
-    node = context.node
+async def claim_several(context: Context, args: WorkerClaimArgs, most: int, loop: Loop) -> Claimed:
+    """Wait in line for one task, and claim up to *most* for a loop of the SDK."""
     queue = context.services.get(WorkerQueue)
-    tasks = list[WorkView]()
-    unstarted = most - 1
-    is_dry = False
-    is_empty = False
-    refusal = None
-
-    async def claim_another() -> None:
-        nonlocal is_dry
-        waiter = _Waiter(
-            context,
-            args,
-            queue,
-            first.deadline_s,
-            may_ask_voters=False,
-            loop=loop,
-            keeps_looking=True,
-        )
-        # An error can be dropped here, because the caller's next request will meet it again.
-        with suppress(MeshError, _NeedsVoters):
-            claimed = None if is_dry else await waiter.claim(waiter.task_filter())
-            if claimed is not None and claimed["task"] is not None:
-                tasks.append(claimed["task"])
-                # The first waiter may have lost its task to a rival. End its wait, so that the
-                # tasks claimed here reach the caller without delay.
-                first.recall()
-                return
-        is_dry = True
-
-    def start_others(task: WorknodeId) -> None:
-        nonlocal unstarted
-        loop.on_selected(task)
-        for _ in range(min(unstarted, node.tasks.offered_max(node.node_key) - 1)):
-            nursery.start_soon(claim_another)
-        unstarted = 0
-
-    first = _Waiter(
-        context,
-        args,
-        queue,
-        _deadline_s(context, args),
-        loop=evolve(loop, on_selected=start_others),
-    )
-    async with trio.open_nursery() as nursery:
-        try:
-            claimed = await first.run()
-        except MeshError as error:
-            refusal = error
-        else:
-            is_empty = claimed["empty"]
-            if claimed["task"] is not None:
-                tasks.insert(0, claimed["task"])
-    if refusal is not None and (not tasks or isinstance(refusal, Unknown)):
-        raise refusal
-    # A claim may have ended while the others of this request were waiting for their confirmation.
-    return _still_held(context, tasks), is_empty
+    deadline_s = _deadline_s(context, args)
+    waiter = _Waiter(context, args, queue, deadline_s, most=min(most, _CLAIMED_MAX), loop=loop)
+    claimed, is_empty = await waiter.run()
+    # A claim may have ended while another of the list was waiting.
+    tasks = [view for view in claimed if holds_attempt(context, *_run_of(view))]
+    for view in tasks:
+        context.services.get(RunningTasks).note(context, _run_of(view), is_supervised=False)
+    return Claimed(tasks, is_empty)
 
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:
@@ -674,9 +626,10 @@ async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim 
     queue = context.services.get(WorkerQueue)
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
     try:
-        return await waiter.claim(TaskFilter.of(args))
+        tasks = await waiter.claim(TaskFilter.of(args))
     except (_NeedsVoters, CatchingUp):
         return None
+    return _claimed(context, tasks[0]) if tasks else None
 
 
 async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:

@@ -141,7 +141,7 @@ _REASON: Final = Argument(
 
 _READY: Final = Operation(
     "ready",
-    "mesh.features.tasks.claiming.claims:ready",
+    "mesh.features.tasks.claiming.best_claims:ready",
     (
         Argument(
             "claim",
@@ -412,7 +412,7 @@ _BACKLOG: Final = Operation(
 
 _STEAL: Final = Operation(
     "steal",
-    "mesh.features.tasks.claiming.claims:steal",
+    "mesh.features.tasks.claiming.best_claims:steal",
     (
         *(_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
         Argument(

@@ -11,7 +11,8 @@ From an offer to a claim:
 - `eligibility` decides whether this caller may start this task now, and if not, why.
 - `ready` lists and counts the tasks that can start, and explains the others.
 - `refusals` remembers the tasks that a worker cannot take, so that its searches skip them.
-- `claims` selects a task, and writes, confirms, renews and releases its claim.
+- `search` selects the tasks that a caller is to claim next, and `best_claims` claims them together.
+- `claims` writes, confirms, renews and releases a claim.
 - `arbitration` asks the task's arbiter before a claim is written.
 - `progress` records a holder's progress, and lists the agents that are at work.
 

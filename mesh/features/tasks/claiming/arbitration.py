@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from itertools import filterfalse
 from typing import Final
 
 import trio
@@ -44,49 +45,86 @@ class TakenElsewhere:
 
 @frozen
 class Clearance:
-    """Whether this node has waited for an arbiter, and which nodes will not claim the task."""
+    """The tasks that no arbiter has refused, and the nodes that will claim none of them."""
 
-    was_awaited: bool
+    tasks: Sequence[WorknodeId]
     barred: tuple[NodeKey, ...] = ()
 
 
 @asynccontextmanager
-async def cleared(context: Context, task: WorknodeId) -> AsyncIterator[Clearance]:
+async def cleared(
+    context: Context, tasks: Sequence[WorknodeId], may_begin: Callable[[WorknodeId], bool]
+) -> AsyncIterator[Clearance]:
     """
-    Ask the arbiter of *task*, if the task has a rate or another asker has no link to this node.
+    Ask the arbiter of each task that has a rate, or of all if an asker has no link to this node.
 
-    The body of the `async with` writes the claim. If it writes none, the clearance is withdrawn.
-
-    Raises:
-        Conflict: The arbiter has said no.
+    A task that may not begin is left out without a question. The body of the `async with` writes
+    the claims. The clearance of any task that it does not claim is withdrawn.
     """
     node = context.node
-    has_others = bool(node.beats.links and node.arbiters.askers.live)
-    rates = rates_on(node.replica.store, task)[:COUNTS_MAX] if has_others else []
-    if rates and is_free(context, task):
-        rates = []
-    must_ask = bool(rates) or (has_others and node.arbiters.has_unlinked_asker())
-    if not must_ask:
-        yield Clearance(was_awaited=False)
+    if not (node.beats.links and node.arbiters.askers.live):
+        yield Clearance(tasks)
         return
-    attempt = node.replica.store.task_state(task).highest_attempt + 1
-    advice = await _consult(node, task, attempt, rates)
-    if advice is None or advice.arbiter is None:
-        yield Clearance(was_awaited=True)
-        return
+    questions = _Questions(node, dict.fromkeys(tasks, frozenset()))
+    asks_for_all = node.arbiters.has_unlinked_asker()
+    rates = {task: _counted_rates(context, task) for task in tasks}
+    asked = [task for task in tasks if asks_for_all or rates[task]]
+    for task in filterfalse(may_begin, asked):
+        del questions.barred[task]
     try:
-        # Below a limit or a lock, other nodes' claims on other tasks count too. So bar
-        # no node, and let the confirmation wait for all of them before the limit is checked.
-        has_rivals = node.tasks.is_limited(task) or node.tasks.has_lock(task)
-        yield Clearance(was_awaited=True, barred=() if has_rivals else advice.barred)
+        if asked:
+            async with trio.open_nursery() as nursery:
+                for task in filter(questions.barred.__contains__, asked):
+                    nursery.start_soon(questions.ask, task, rates[task])
+            await node.settled()
+        yield questions.clearance()
     finally:
-        if node.replica.store.task_state(task).highest_attempt < attempt:
-            with trio.move_on_after(_WITHDRAW_S_MAX, shield=True):
-                await node.notify(Withdraw(advice.arbiter, task))
+        await questions.withdraw_unused()
+
+
+def _counted_rates(context: Context, task: WorknodeId) -> list[Rate]:
+    rates = rates_on(context.node.replica.store, task)[:COUNTS_MAX]
+    return [] if rates and is_free(context, task) else rates
+
+
+@define(eq=False)
+class _Questions:
+    """The questions that precede the claim of one list of tasks."""
+
+    node: Node
+    #: For each task that is not refused: the nodes that will not claim it.
+    barred: dict[WorknodeId, frozenset[NodeKey]]
+    #: Each yes, with its attempt and its arbiter.
+    _given: list[tuple[WorknodeId, int, NodeKey]] = field(factory=list)
+
+    async def ask(self, task: WorknodeId, rates: list[Rate]) -> None:
+        node = self.node
+        attempt = node.replica.store.task_state(task).highest_attempt + 1
+        try:
+            advice = await _consult(node, task, attempt, rates)
+        except Conflict:
+            del self.barred[task]
+            return
+        if advice is not None and advice.arbiter is not None:
+            self._given.append((task, attempt, advice.arbiter))
+            # Below a limit or a lock, other nodes' claims on other tasks count too. So bar no node,
+            # and let the confirmation wait for all of them before the limit is checked.
+            if not (node.tasks.is_limited(task) or node.tasks.has_lock(task)):
+                self.barred[task] = frozenset(advice.barred)
+
+    def clearance(self) -> Clearance:
+        from_all = frozenset.intersection(*self.barred.values()) if self.barred else ()
+        return Clearance(list(self.barred), tuple(sorted(from_all)))
+
+    async def withdraw_unused(self) -> None:
+        with trio.move_on_after(_WITHDRAW_S_MAX, shield=True):
+            for task, attempt, arbiter in self._given:
+                if self.node.replica.store.task_state(task).highest_attempt < attempt:
+                    await self.node.notify(Withdraw(arbiter, task))
 
 
 async def _consult(node: Node, task: WorknodeId, attempt: int, rates: list[Rate]) -> Advice | None:
-    """Return the arbiter's yes; None if none has answered."""
+    """Return the arbiter's yes; None if none has answered. Raises Conflict for a no."""
     counts = tuple(_count(node, rate) for rate in rates)
     advice = None
     # A node that is too busy to ask claims as if nobody had answered.

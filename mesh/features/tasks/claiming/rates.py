@@ -13,8 +13,9 @@ the room that is left.
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 import trio
 
@@ -114,22 +115,29 @@ class _Unconfirmed:
 
 
 @asynccontextmanager
-async def paced(node: Node, task: WorknodeId) -> AsyncIterator[None]:
+async def paced(node: Node, tasks: Sequence[WorknodeId]) -> AsyncIterator[list[WorknodeId]]:
     """
-    Wait until this node may have one more unconfirmed claim below the rates of *task*.
+    Wait until this node may have one more unconfirmed claim below the rates of the first task.
 
-    The body of the `async with` must check that the rates still have room, and then write and
-    confirm that claim.
+    Yield that task, and those of the others that need no such wait. The body of the `async with`
+    must check that the rates still have room, and then write and confirm those claims.
     """
-    rates = rates_on(node.replica.store, task)
     unconfirmed = node.services.get(_Unconfirmed)
-    while any(unconfirmed.fills_part_of(node, rate) for rate in rates):
+    is_filled = partial(unconfirmed.fills_part_of, node)
+    while any(map(is_filled, rates_on(node.replica.store, tasks[0]))):
         await unconfirmed.waiters.park()
         await node.settled()
-    unconfirmed.subtrees += [rate.subtree for rate in rates]
+    admitted = []
+    subtrees: list[WorknodeId] = []
     try:
-        yield
+        for task in tasks:
+            rates = rates_on(node.replica.store, task)
+            if not any(map(is_filled, rates)):
+                admitted.append(task)
+                subtrees += (own := [rate.subtree for rate in rates])
+                unconfirmed.subtrees += own
+        yield admitted
     finally:
-        for rate in rates:
-            unconfirmed.subtrees.remove(rate.subtree)
+        for subtree in subtrees:
+            unconfirmed.subtrees.remove(subtree)
         unconfirmed.waiters.unpark_all()

@@ -24,10 +24,9 @@ from mesh.features.agents.questions import open_threads
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
+from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_best
 from mesh.features.tasks.claiming.claims import (
-    ClaimOptions,
     already_claimed_error,
-    claim_best,
     lease_ms,
     prepare_claim,
     require_claim_not_lost,

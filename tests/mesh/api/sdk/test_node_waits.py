@@ -233,12 +233,12 @@ async def test_a_node_that_is_gone_ends_the_loop(tmp_path, monkeypatch):
 def test_a_revocation_during_a_claim_ends_the_loop_by_name(monkeypatch, error):
     with Cluster(["a", "b"]) as cluster, cluster.connect("a") as a, cluster.connect("b") as b:
 
-        async def revoked_meanwhile(context, *_, **__):
+        async def revoked_meanwhile(search, *_, **__):
             await trio.to_thread.run_sync(partial(a.ask, "revoke", who="b", yes=True))
-            await until(context.node.replica.writer.session_grants.revocation_reason)
+            await until(search.context.node.replica.writer.session_grants.revocation_reason)
             raise error
 
-        monkeypatch.setattr(worker_queue, "claim_best", revoked_meanwhile)
+        monkeypatch.setattr(worker_queue, "claim_some", revoked_meanwhile)
         with pytest.raises(mesh.Denied, match="revoked read and write access"):
             b.serve(print, under="/")
 

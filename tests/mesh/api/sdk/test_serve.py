@@ -22,7 +22,7 @@ from mesh.api.sdk.connection import Request, SocketSession
 from mesh.features.policy.budget_shares import workers_of
 from mesh.features.runs import loops, worker_queue
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks.claiming import claims, ready
+from mesh.features.tasks.claiming import best_claims, ready
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.api.sdk.embedding import running
@@ -81,13 +81,13 @@ def test_jobs_keep_within_a_swarms_capacity_and_a_budgets_runs(m, jobs):
 
 
 async def test_a_claim_in_flight_does_not_count_its_whole_swarm_as_claimed(tmp_path, monkeypatch):
-    submit, seen = claims.submit_claim, []
+    submit, seen = best_claims.submit_claim, []
 
     async def counting(context, *args, **more):
         seen.append(ready.count(context))
         await submit(context, *args, **more)
 
-    monkeypatch.setattr(claims, "submit_claim", counting)
+    monkeypatch.setattr(best_claims, "submit_claim", counting)
     async with running(tmp_path) as node:
         swarm = await node.create("narrow", kind="swarm", set={"capacity": 1})
         for _ in range(4):
@@ -103,7 +103,7 @@ def test_only_work_is_offered_a_goal(m, jobs):
 
 
 async def test_loops_of_one_session_claim_side_by_side(tmp_path, monkeypatch):
-    submit, waiting, taken = claims.submit_claim, [], []
+    submit, waiting, taken = best_claims.submit_claim, [], []
 
     async def slow(*args, **more):
         waiting.append(args)
@@ -113,7 +113,7 @@ async def test_loops_of_one_session_claim_side_by_side(tmp_path, monkeypatch):
     async def loop():
         taken.append((await anext(node.work())).id)
 
-    monkeypatch.setattr(claims, "submit_claim", slow)
+    monkeypatch.setattr(best_claims, "submit_claim", slow)
     async with running(tmp_path) as node, trio.open_nursery() as nursery:
         created = [(await node.create("x")).id for _ in range(5)]
         for _ in created:
@@ -125,17 +125,17 @@ async def test_loops_of_one_session_claim_side_by_side(tmp_path, monkeypatch):
 
 
 async def test_idle_agents_share_one_search_and_an_assignee_is_woken(tmp_path, monkeypatch):
-    searchers, search, taken = [], worker_queue.claim_best, []
+    searchers, search, taken = [], worker_queue.claim_some, []
 
-    def counted(context, *args, **more):
-        searchers.append(context.session)
-        return search(context, *args, **more)
+    def counted(wanted, *args, **more):
+        searchers.append(wanted.context.session)
+        return search(wanted, *args, **more)
 
     async def agent(name):
         await anext(node.agent(name).work(under=quiet))
         taken.append(name)
 
-    monkeypatch.setattr(worker_queue, "claim_best", counted)
+    monkeypatch.setattr(worker_queue, "claim_some", counted)
     monkeypatch.setattr(worker_queue, "_FOLLOWER_POLL_S", 600)
     async with running(tmp_path) as node, trio.open_nursery() as nursery:
         quiet = await node.create("quiet", kind="project", set={"respect_assignees": True})

@@ -6,8 +6,7 @@ import pytest
 import trio
 from attrs import evolve
 
-from mesh.features.runs import worker_queue
-from mesh.features.tasks.claiming import claims, hiccups
+from mesh.features.tasks.claiming import best_claims, hiccups
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
@@ -22,7 +21,7 @@ class SlowPeer:
         self.claims = 0
         self.answers = trio.Event()
         self._slow = slow
-        monkeypatch.setattr(claims, "confirm", self._confirm)
+        monkeypatch.setattr(best_claims, "confirm", self._confirm)
 
     async def _confirm(self, *_):
         self.claims += 1
@@ -70,23 +69,15 @@ async def test_claim_that_ends_while_another_of_its_request_waits_starts_no_job(
 ):
     started = []
     async with linked(tmp_path) as (anna, nursery):
-        peer = SlowPeer(monkeypatch, slow=2)
-        for title in "first", "second":
-            await anna.new(title)
-        noted = []
-        note_run = worker_queue._note_run
-        monkeypatch.setattr(
-            worker_queue,
-            "_note_run",
-            lambda context, view, **more: (noted.append(view), note_run(context, view, **more))[1],
-        )
+        peer = SlowPeer(monkeypatch)
+        first, _ = [await anna.new(title) for title in ("first", "second")]
         nursery.start_soon(collect, started, by_loop, anna, 2)
-        await until(lambda: peer.claims == 2 and noted)
-        await anna.do("release", node=noted[0]["id"], force=True)
+        await until(lambda: peer.claims)
+        await anna.do("release", node=first, force=True)
         peer.answers.set()
         await until(lambda: started)
-        assert started == [(noted[1]["title"], 1)]
-        assert await by_loop(anna) == [(noted[0]["title"], 2)]
+        assert started == [("second", 1)]
+        assert await by_loop(anna) == [("first", 2)]
 
 
 async def test_claim_that_ends_during_a_hiccup_starts_no_job(tmp_path, monkeypatch):

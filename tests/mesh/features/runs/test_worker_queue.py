@@ -16,7 +16,7 @@ from mesh.core.errors import Precondition, Unavailable
 from mesh.features.runs import first_claims, worker_queue
 from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.features.runs.worker_queue import WorkerQueue
-from mesh.features.tasks.claiming import claims
+from mesh.features.tasks.claiming import best_claims, claims
 from mesh.features.tasks.claiming.eligibility import TaskFilter
 from mesh.features.tasks.claiming.ready import offered
 from mesh.node.node import open_node
@@ -40,13 +40,13 @@ async def test_one_idle_worker_searches_per_event_and_one_wakes_per_task(
     searches, results = [], []
 
     async def counted(*arguments: Any, **options: Any) -> Any:
-        searches.append(arguments[0].session)
-        return await claims.claim_best(*arguments, **options)
+        searches.append(arguments[0].context.session)
+        return await best_claims.claim_some(*arguments, **options)
 
     async def wait(number: int) -> None:
         results.append(await title_claimed(streamed, f"w{number}", seconds=60, process="1:1"))
 
-    monkeypatch.setattr(worker_queue, "claim_best", counted)
+    monkeypatch.setattr(worker_queue, "claim_some", counted)
     monkeypatch.setattr(worker_queue, "_FOLLOWER_POLL_S", 60)
     async with mesh_of(tmp_path) as mesh, trio.open_nursery() as nursery:
         anna = mesh.anna
@@ -315,7 +315,7 @@ async def test_a_task_that_is_offered_but_refused_does_not_occupy_a_worker(tmp_p
                 raise Precondition("the task is completed")
             return prepare(context, task, *more)
 
-        monkeypatch.setattr(claims, "prepare_claim", refusing)
+        monkeypatch.setattr(best_claims, "prepare_claim", refusing)
         assert await title_claimed(anna, "a", seconds=10) == "other"
         refused.clear()
         assert await title_claimed(anna, "b", seconds=10) == "stuck"
