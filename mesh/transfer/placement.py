@@ -12,8 +12,9 @@ Transactions on Networking, 1998.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from functools import lru_cache
+from itertools import islice
 from typing import Final
 
 from capability.ids import NodeKey
@@ -49,6 +50,13 @@ def copy_delay_s(
         return None
     rank = _rank(own, digest, frozenset(candidates))
     return max(0, rank - missing + 1) * (STEP_S + size / SLOW_BYTES_PER_S)
+
+
+def is_among_first(own: NodeKey, digest: bytes, count: int, candidates: Iterable[NodeKey]) -> bool:
+    """Whether fewer than *count* candidates rank before *own*. Most nodes hash only a few."""
+    own_score = _score(digest, own)
+    better = (other for other in candidates if _score(digest, other) < own_score)
+    return len(list(islice(better, count))) < count
 
 
 def is_surplus(own: NodeKey, digest: bytes, holders: Collection[NodeKey]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 from pathlib import Path
 
@@ -18,6 +19,8 @@ from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
 from mesh.storage.blobs import BlobStore
+from mesh.testing import Cluster
+from mesh.transfer import placement
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.files import COPIES
 from mesh.worknode.resolve import resolve
@@ -202,3 +205,29 @@ async def test_leaving_waits_for_sole_copies(tmp_path: Path) -> None:
         await mesh.close("ben")
         assert await wait_for_copies(anna, file, 1) == ["anna"]
         assert await read(anna, file) == DATA
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("nodes", [8, pytest.param(19, marks=pytest.mark.slow)])
+def test_a_large_mesh_copies_a_file_although_its_first_ranks_have_died(
+    tmp_path, monkeypatch, nodes
+):
+    monkeypatch.undo()  # Virtual time needs no shorter periods.
+    monkeypatch.setattr(replication, "_FEW_TAKERS", nodes - 3)
+    (tmp_path / "report").write_bytes(b"figures")
+
+    async def key_of(node):
+        return node.node_key
+
+    with Cluster(nodes, virtual=True) as cluster, cluster.connect("node-1") as m:
+        cluster.sleep(5)
+        keys = {name: cluster._running[name].call(key_of) for name in cluster.names[1:]}
+        digest = hashlib.sha256(b"figures").digest()
+        ranked = sorted(keys, key=lambda name: placement._score(digest, keys[name]))
+        # The others have not noticed yet, and all of them rank too low to look at once.
+        for name in ranked[:4]:
+            cluster.kill(name)
+        m.ask("attach", node="/", files=[str(tmp_path / "report")])
+        cluster.sleep(6 * placement.STEP_S)
+        (file,) = m.ask("file_list", node="/")
+    assert {holder.partition(" ")[0] for holder in file["copies"]} >= {"node-1", *ranked[4:6]}
