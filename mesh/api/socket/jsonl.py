@@ -28,6 +28,7 @@ from mesh.api.calls import (
     BODY_S_MAX,
     LARGE_BYTES,
     Calls,
+    limit_at_stop,
     operation_of,
     read_json,
     timeout_error,
@@ -71,9 +72,46 @@ class JsonLinesConnection:
     #: Whether no call is in progress, so that shutdown need not wait for it.
     is_idle: bool = field(default=True, init=False)
     _token: AttemptToken | None = field(default=None, init=False)
+    _has_hung_up: bool = field(default=False, init=False)
+    #: Where `_receive` waits for bytes, and where `_read_ahead` waits for room in the buffer.
+    _receiver: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot, init=False)
+    _reader: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot, init=False)
+    #: The call with `tell` that is in progress. A hang-up or the node's stop ends it.
+    _listened: tuple[Operation, trio.CancelScope] | None = field(default=None, init=False)
 
     async def serve(self) -> None:
         """Respond to requests in order until the client disconnects or the node stops."""
+        problem = None
+        # These tasks serve all calls. Two for each call would cost as much as a small call does.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._read_ahead)
+            nursery.start_soon(self._end_at_stop)
+            try:
+                await self._respond()
+            except Exception as error:  # noqa: BLE001 - raised below, outside of a group
+                problem = error
+            nursery.cancel_scope.cancel()
+        if problem is not None:
+            raise problem
+
+    async def _read_ahead(self) -> None:
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            while data := await self.stream.receive_some(_READ_BYTES):
+                self.buffer += data
+                self._receiver.unpark()
+                if len(self.buffer) > LARGE_BYTES:
+                    await self._reader.park()
+        self._has_hung_up = True
+        self._receiver.unpark()
+        if self._listened is not None:
+            self._listened[1].cancel()
+
+    async def _end_at_stop(self) -> None:
+        await self.calls.stop.wait()
+        if self._listened is not None:
+            limit_at_stop(*self._listened)
+
+    async def _respond(self) -> None:
         while not self.calls.stop.is_set():
             with ExitStack() as slots:
                 try:
@@ -145,25 +183,24 @@ class JsonLinesConnection:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))
 
     async def _stream(self, operation: Operation, args: object) -> None:
-        response = None
-        async with trio.open_nursery() as nursery:
+        async def send_item(item: Any) -> None:
+            try:
+                await self.stream.send_all(dump({"told": item}))
+            except trio.BrokenResourceError:
+                scope.cancel()
+                await trio.lowlevel.checkpoint()
 
-            async def cancel_on_disconnect() -> None:
-                while len(self.buffer) <= LARGE_BYTES:
-                    if not await self._receive():
-                        nursery.cancel_scope.cancel()
-
-            async def send_item(item: Any) -> None:
-                try:
-                    await self.stream.send_all(dump({"told": item}))
-                except trio.BrokenResourceError:
-                    nursery.cancel_scope.cancel()
-                    await trio.lowlevel.checkpoint()
-
-            nursery.start_soon(cancel_on_disconnect)
-            response = await self.calls.stream(operation, args, send_item, self._token)
-            nursery.cancel_scope.cancel()
-        if response is not None:
+        with trio.CancelScope() as scope:
+            if self._has_hung_up:
+                scope.cancel()
+            elif self.calls.stop.is_set():
+                limit_at_stop(operation, scope)
+            self._listened = operation, scope
+            try:
+                response = await self.calls.listened(operation, args, send_item, self._token)
+            finally:
+                self._listened = None
+        if not scope.cancelled_caught:
             await self._send(*response)
 
     async def _read_line(self, slots: ExitStack) -> bytes | None:
@@ -190,6 +227,8 @@ class JsonLinesConnection:
                 raise _FramingError(timeout_error())
         line = bytes(self.buffer[:end])
         del self.buffer[: end + 1]
+        if len(self.buffer) <= LARGE_BYTES:
+            self._reader.unpark()
         return line
 
     def _allow_long(self, slots: ExitStack) -> int:
@@ -204,7 +243,9 @@ class JsonLinesConnection:
         return operation.bytes_max
 
     async def _receive(self) -> bool:
-        """Receive more bytes from the socket into the buffer; return False at end of input."""
-        data = await self.stream.receive_some(_READ_BYTES)
-        self.buffer += data
-        return bool(data)
+        """Wait for more bytes in the buffer; return False at end of input."""
+        size = len(self.buffer)
+        if not self._has_hung_up:
+            self._reader.unpark()
+            await self._receiver.park()
+        return len(self.buffer) > size
