@@ -38,6 +38,7 @@ Taking tasks:
 
 - `work` has `m.work()`, and the task object that a block or a handler gets.
 - `serving` calls a handler for many tasks at once, and `termination` ends it on SIGTERM.
+  `job_threads` runs its synchronous handlers.
   `signal_actions` reads and restores that signal's action, also if C code has set it.
 - `loop` takes tasks for both, and slows or pauses as the pacer decides.
 - `loop_status` tells the node of a loop's jobs and running steps, and that it is not frozen.

@@ -128,3 +128,12 @@ class BackgroundTasks:
         # At its end, `asyncio.run` cancels each task directly.
         if not self._holder.cancelled():
             self._holder.result()
+
+
+def call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
+    """Return a `call_soon` of the caller's event loop, for other threads and signal handlers."""
+    if (task := asyncio_task()) is not None:
+        return task.get_loop().call_soon_threadsafe
+    from trio.lowlevel import current_trio_token  # noqa: PLC0415 - slow to import
+
+    return current_trio_token().run_sync_soon

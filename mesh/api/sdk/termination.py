@@ -34,7 +34,7 @@ from typing import Final, NoReturn, TypeVar
 import anyio
 
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.helpers import asyncio_task
+from mesh.api.sdk.helpers import call_soon_from_anywhere
 from mesh.api.sdk.portals import has_green_threads
 from mesh.api.sdk.signal_actions import Action, own_interrupter
 from mesh.core.limits import SIGNAL_ECHO_S
@@ -204,7 +204,7 @@ class Termination:
     @contextmanager
     def _waking(self, wake: Callable[[], object]) -> Iterator[None]:
         key = object()
-        self._wakers[key] = partial(_call_soon_from_anywhere(), wake)
+        self._wakers[key] = partial(call_soon_from_anywhere(), wake)
         try:
             yield
         finally:
@@ -486,15 +486,6 @@ def _call_later(delay_s: float, function: Callable[[], object]) -> None:
 
     with suppress(RuntimeError):  # Python is exiting.
         _thread.start_new_thread(call, ())
-
-
-def _call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
-    """Return a `call_soon` of the caller's event loop that is safe in a signal handler."""
-    if (task := asyncio_task()) is not None:
-        return task.get_loop().call_soon_threadsafe
-    from trio.lowlevel import current_trio_token  # noqa: PLC0415 - slow to import
-
-    return current_trio_token().run_sync_soon
 
 
 def is_main_thread() -> bool:
