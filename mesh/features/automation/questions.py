@@ -30,7 +30,6 @@ from mesh.features.agents.questions import (
     Question,
     Terms,
     Thread,
-    answer_hint,
     answer_write,
     approval_write,
     open_threads,
@@ -41,9 +40,9 @@ from mesh.features.agents.questions import (
     says_yes,
     threads_of,
 )
-from mesh.features.memory.handlers import caller_name, comment_on, title_from
+from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.memory.messages import PEOPLE
-from mesh.features.monitoring.monitor import notify_people
+from mesh.features.monitoring.open_questions import heading_and_remedy
 from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.goals import file_requests
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
@@ -253,13 +252,8 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     # Put the alert beside the address. Below it, the alert would keep the part from being pruned.
     parent = replica.store.parent(address_of(replica.store, task_id))
     assert parent is not None, "a task is never the root"
-    short = short_id(replica, task_id)
-    title = title_from(f"Question on {short}: {text}")
-    remedy = answer_hint(replica, task_id)
-    if file_requests.requested(context, task_id):
-        remedy = f"mesh review {short} --approve, or --reject TEXT"
+    title, remedy = heading_and_remedy(context, task_id, text)
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
-    notify_people(node, title, remedy, has_notice=True)
     # A caller that is confined to the task itself may not create anything beside it.
     for container in (parent, task_id):
         with suppress(Denied):

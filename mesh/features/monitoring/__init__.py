@@ -19,6 +19,7 @@ Health:
 - `handlers` runs the checks once, for `mesh health`. It also has `mesh logs`.
 - `alerts` is the state machine that turns problems into alerts, without repeats or flapping.
 - `open_alerts` keeps the alerts that have not ended across a restart.
+- `open_questions` finds the questions that are to be told, whichever machine has asked them.
 - `peer_down` decides that a member is down, and which of its peers reports that.
 - `versions` describes the members that work apart because a version is too old.
 

@@ -111,8 +111,9 @@ class Alerts:
                 cause.announced.add(_gist(problem))
                 cause.is_alerted = True
                 cause.alerted_s = now_s
-                self._inherited.pop(key, None)
-                alerts.append(Alert(check.name, check.severity, problem))
+                was_sent = self._inherited.pop(key, None) is not None
+                if not (was_sent and check.is_news):
+                    alerts.append(Alert(check.name, check.severity, problem))
         for key, cause in list(self._causes.items()):
             if key[0] != check.name or key in present:
                 continue

@@ -51,7 +51,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     with suppress(MeshError):
         await lagging_index(context.node)
     for check in CHECKS:
-        if check.is_warning or not check.applies(context.node):
+        if check.is_warning or check.is_news or not check.applies(context.node):
             continue
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)

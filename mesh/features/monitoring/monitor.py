@@ -14,6 +14,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
+from mesh.features.monitoring import open_questions
 from mesh.features.monitoring.alerts import Alert, Alerts, Problem
 from mesh.features.monitoring.channels import (
     deliver,
@@ -53,7 +54,7 @@ PUBLISH_S: Final = 5.0
 _LATE_S: Final = 1.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
-_TOPICS: Final = frozenset(kind.topic for kind in MESH_PROBLEMS)
+_TOPICS: Final = frozenset([open_questions.TOPIC, *(kind.topic for kind in MESH_PROBLEMS)])
 
 
 @define(eq=False)
@@ -103,7 +104,7 @@ class Monitor:
             if alerts:
                 write_open_alerts(self.node.home.path, self.alerts.open)
             for alert in alerts:
-                await self._report(alert)
+                await (self._tell(alert) if check.is_news else self._report(alert))
             if check.name == _PEERS and (resolutions := stale_alert_writes(self.node)):
                 await self._write(resolutions)
 
@@ -133,6 +134,15 @@ class Monitor:
             # The check knows only the members that it has heard since the start.
             return not is_unheard(self.node, problem.subject)
         return up_s > check.blind_s
+
+    async def _tell(self, news: Alert) -> None:
+        """News can come in bursts, so it waits for room, and leaves some for other alerts."""
+        if news.is_over:
+            return
+        while self._in_flight >= CONCURRENT_ALERTS_MAX // 2:  # noqa: ASYNC110 - it is rare
+            await trio.sleep(RETRY_S)
+        self.dispatch(news)
+        await trio.lowlevel.checkpoint()
 
     async def _report(self, alert: Alert) -> None:
         problem = alert.problem
@@ -238,11 +248,11 @@ async def run_monitor(
         await announce_stop(node)
 
 
-def notify_people(node: Node, message: str, remedy: str, *, has_notice: bool = False) -> None:
-    """Send an alert that a person's attention is needed; see `Problem.has_notice`."""
+def notify_people(node: Node, message: str, remedy: str) -> None:
+    """Send an alert that a person's attention is needed."""
     monitor = node.services.find(Monitor)
     if monitor is not None:
-        monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy, has_notice)))
+        monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy)))
 
 
 def lasting_problems(node: Node) -> dict[tuple[str, str], int]:
@@ -251,7 +261,8 @@ def lasting_problems(node: Node) -> dict[tuple[str, str], int]:
     if monitor is None:
         return {}
     now_s = trio.current_time()
-    return {(it.name, it.severity): monitor.alerts.count_lasting(it, now_s) for it in CHECKS}
+    checks = (it for it in CHECKS if not it.is_news)
+    return {(it.name, it.severity): monitor.alerts.count_lasting(it, now_s) for it in checks}
 
 
 def backup_folder_of(node: Node) -> str:

@@ -40,7 +40,8 @@ def clock(autojump_clock, monkeypatch):
     monkeypatch.setattr(trio.to_thread, "run_sync", _without_thread)
     monkeypatch.setattr(commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call))
     monkeypatch.setattr(nodes, "services", only_alerts)
-    monkeypatch.setattr(monitor, "CHECKS", [one for one in CHECKS if one.name == "landing"])
+    checks = [one for one in CHECKS if one.name in {"landing", "questions"}]
+    monkeypatch.setattr(monitor, "CHECKS", checks)
     return autojump_clock
 
 
@@ -97,6 +98,19 @@ async def test_three_nodes_send_one_message_for_one_event(tmp_path, clock):
     assert mail["Subject"] == f"[acme] needs a person: {task[:8]} Port the login (holds up 1 task)"
     for text in (post["text"], post["content"], mail.get_content()):
         assert "Which port?" in text and f"mesh answer {task[:8]}" in text
+
+
+async def test_a_question_from_a_machine_without_a_channel_is_told_once(tmp_path, clock):
+    async with team_of(tmp_path, "abc") as team:
+        team.hosts[-1].settings["alerts"] = []
+        await trio.sleep(10)
+        task = await team.member.new("Port the login")
+        await team.member.do("ask", "agent", node=task, text="Which port?")
+        (post,) = await team.after(30)
+        await team.member.do("answer", node=task, text="80")
+        assert await team.after(30) == []
+    assert (post["check"], post["node"]) == ("questions", team.hosts[0].name)
+    assert "Which port?" in post["found"] and f"mesh answer {task[:8]}" in post["remedy"]
 
 
 async def test_each_task_of_a_notice_has_its_link(tmp_path, clock):

@@ -102,3 +102,10 @@ def test_no_alert_ends_while_its_member_is_down_after_a_split_or_a_full_disk(tmp
         cluster.restart("lost")
         cluster.sleep(30)
         assert states() == ["raised"] * 2 + ["over"] * 2
+
+
+def test_news_is_not_sent_again_after_a_restart() -> None:
+    (check,) = (check for check in CHECKS if check.is_news)
+    told, new = (Problem(name, "Which port?", "mesh answer") for name in ("told", "new"))
+    alerts = Alerts({(check.name, told.subject): told})
+    assert [it.problem for it in alerts.update(check, [told, new], 0)] == [new]
