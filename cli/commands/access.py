@@ -30,12 +30,14 @@ def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if args.get("recovery_code") == "-":
         args["recovery_code"] = _read_code()
 
-    def offer_pause(preview: dict[str, Any]) -> None:
+    def ask_more(preview: dict[str, Any]) -> None:
         if preview.get("tasks") and not args.get("pause"):
             args["pause"] = _confirm("pause these open tasks too?")
+        if preview.get("schedules") and not args.get("schedules"):
+            args["schedules"] = "keep" if _confirm("let these schedules go on?") else "stop"
 
     return run_confirmed(
-        app, operation, args, preview=access.revoke_preview, done=access.revoke, ask=offer_pause
+        app, operation, args, preview=access.revoke_preview, done=access.revoke, ask=ask_more
     )
 
 

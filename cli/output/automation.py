@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from cli.output.full_views import FullAnswered
     from mesh.features.automation.escalation import Escalations
     from mesh.features.automation.questions import OpenQuestion, TaskQuestions
+    from mesh.features.automation.schedules import FiredTask
     from mesh.features.automation.triggers import AddedTrigger, TriggerTest, TriggerView
     from mesh.worknode.view import WorknodeSummary
 
@@ -34,6 +35,11 @@ def trigger_remove(data: TriggerView) -> str:
     return f"✓ removed {short(data)}  {one_line(data['title'])}"
 
 
+def trigger_fire(data: FiredTask) -> str:
+    state = "already active" if data["existed"] else "created"
+    return f"✓ {state} {short(data)}  {one_line(data['title'])}"
+
+
 def _next(data: TriggerView) -> str:
     if data["problem"] is not None:
         return f"\n  {one_line(data['problem'])}"
@@ -44,11 +50,11 @@ def trigger_list(data: list[TriggerView]) -> str:
     rows = [
         (
             short(item),
-            item["status"],
+            "suspended" if item.get("suspended") else item["status"],
             item["type"],
             _when(item),
             item["problem"] or or_dash(item["next"]).replace("T", " ")[:16],
-            one_line(item["title"]),
+            one_line("/".join(filter(None, [item.get("tenant"), item["title"]]))),
         )
         for item in data
     ]

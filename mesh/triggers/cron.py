@@ -1,8 +1,9 @@
 """
-Evaluation of cron schedules in a time zone.
+Evaluation of schedules: cron expressions in a time zone, and intervals such as `every 45m`.
 
 A firing is named after the local time, so two machines with different time zone data still agree on
-its identity.
+its identity. The times of an interval are its multiples plus an offset, which follows from a
+*seed*, the trigger's id. That spreads the schedules of many customers, and needs no stored state.
 
 Source: `cronsim`, which follows Debian's cron. When daylight saving time changes, a schedule for a
     time of day fires once, and hourly or minutely schedules follow elapsed time.
@@ -13,17 +14,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from hashlib import blake2b
+from itertools import count
 from typing import Final
 from zoneinfo import ZoneInfo
 
 from crdt.classes import frozen
 from mesh.core.errors import Mistake, UsageError
+from mesh.worknode.text import parse_duration
 
 #: All firings missed within this time are caught up, as cron does when the clock jumps ahead. Of
 #: older ones, only the last is.
 CATCH_UP_MS: Final = 300_000
 #: The longest schedule accepted. An estimate.
 SCHEDULE_CHARACTERS_MAX: Final = 200
+#: The shortest interval. A node may wait several seconds for its turn to fire.
+INTERVAL_S_MIN: Final = 10
+_EVERY: Final = "every "
 #: For each field but the seconds: its unit, the number of its values, and how often they repeat.
 _FIELDS: Final = (
     ("minutes", 60, "an hour"),
@@ -45,7 +52,7 @@ _ALIASES: Final = {
 
 @frozen
 class Firing:
-    """One occurrence of a cron schedule: its Unix time in ms, and its local time as its name."""
+    """One occurrence of a schedule: its Unix time in ms, and a name that all nodes agree on."""
 
     at_ms: int
     name: str
@@ -61,29 +68,33 @@ def zone_of(name: str) -> ZoneInfo:
         raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error
 
 
-def next_firing(schedule: str, zone: str, after_ms: int) -> Firing | None:
-    """Return the cron schedule's next occurrence after *after_ms*; None if none in 50 years."""
+def is_interval(schedule: str) -> bool:
+    return schedule.lstrip().lower().startswith(_EVERY)
+
+
+def next_firing(schedule: str, zone: str, after_ms: int, seed: bytes = b"") -> Firing | None:
+    """Return the schedule's next occurrence after *after_ms*; None if none in 50 years."""
     # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
-    return next(
-        (firing for firing in _firings(schedule, zone, after_ms) if firing.at_ms > after_ms), None
-    )
+    firings = _firings(schedule, zone, after_ms, seed)
+    return next((firing for firing in firings if firing.at_ms > after_ms), None)
 
 
 def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
     """
-    Validate a trigger's cron schedule.
+    Validate a trigger's schedule.
 
     Occurrences are identified by their minute, so a seconds field may name only one second.
 
     Raises:
-        UsageError: The schedule is invalid, or fires more than once a minute.
+        UsageError: The schedule is invalid, or its cron expression fires more than once a minute.
     """
     next_firing(schedule, zone, now_ms)
     fields = schedule.split()
-    if len(fields) == 6 and not fields[0].isdecimal():
+    if len(fields) == 6 and not fields[0].isdecimal() and not is_interval(schedule):
         raise UsageError(
             f"{schedule!r:.80} has a seconds field, but a trigger fires at most once a minute",
-            hint="use five fields: minute hour day month weekday, such as '*/5 * * * *'",
+            hint="use five fields: minute hour day month weekday, such as '*/5 * * * *'; or an "
+            "interval, such as 'every 15s'",
         )
 
 
@@ -96,13 +107,15 @@ def check_steps(schedule: str) -> None:
                 raise Mistake(
                     f"{term!r:.40} matches once {cycle}, not every {int(step)} {unit}, because a "
                     "step starts again with its field",
-                    hint="list the times, or use several schedules",
+                    hint="list the times, or use an interval, such as 'every 90m'",
                 )
 
 
-def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Firing]:
+def missed_firings(
+    schedule: str, zone: str, since_ms: int, now_ms: int, seed: bytes = b""
+) -> list[Firing]:
     """
-    Return the past occurrences of a cron schedule that should still be run, latest first.
+    Return the past occurrences of a schedule that should still be run, latest first.
 
     These are all within the last `CATCH_UP_MS`, or else just the latest one, but none before
     *since_ms*.
@@ -113,7 +126,7 @@ def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list
     # hour, or the firings of its first pass would be skipped.
     local = datetime.fromtimestamp(minute_ms // 1_000, zone_of(zone))
     repeated_ms = minute_ms - round(local.replace(fold=0).timestamp() * 1_000)
-    for firing in _firings(schedule, zone, minute_ms + repeated_ms, is_reverse=True):
+    for firing in _firings(schedule, zone, minute_ms + repeated_ms, seed, is_reverse=True):
         if firing.at_ms <= since_ms or (firings and firing.at_ms <= now_ms - CATCH_UP_MS):
             break
         if firing.at_ms <= now_ms:
@@ -122,14 +135,36 @@ def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list
 
 
 def _firings(
-    schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False
+    schedule: str, zone: str, from_ms: int, seed: bytes, *, is_reverse: bool = False
 ) -> Iterator[Firing]:
-    from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only where there is a schedule
-
     if len(schedule) > SCHEDULE_CHARACTERS_MAX:
         raise UsageError(
             f"the schedule is too long: {len(schedule)} characters", hint="use one cron expression"
         )
+    if is_interval(schedule):
+        return _interval_firings(schedule, from_ms, seed, is_reverse=is_reverse)
+    return _cron_firings(schedule, zone, from_ms, is_reverse=is_reverse)
+
+
+def _interval_firings(
+    schedule: str, from_ms: int, seed: bytes, *, is_reverse: bool
+) -> Iterator[Firing]:
+    interval_s = parse_duration(schedule.lstrip()[len(_EVERY) :])
+    if interval_s < INTERVAL_S_MIN:
+        raise UsageError(
+            f"{schedule!r:.80} is too often: an interval is at least {INTERVAL_S_MIN} s",
+            hint="for more, let one task loop",
+        )
+    offset_s = int.from_bytes(blake2b(seed, digest_size=8).digest()) % interval_s
+    from_s = from_ms // 1_000
+    last_s = from_s - (from_s - offset_s) % interval_s
+    for at_s in count(last_s, -interval_s) if is_reverse else count(last_s, interval_s):
+        yield Firing(1_000 * at_s, str(at_s))
+
+
+def _cron_firings(schedule: str, zone: str, from_ms: int, *, is_reverse: bool) -> Iterator[Firing]:
+    from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only where there is a schedule
+
     begin = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=from_ms)
     expression = _ALIASES.get(schedule.strip().lower(), schedule)
     try:
@@ -137,7 +172,8 @@ def _firings(
     except CronSimError as error:
         raise UsageError(
             f"{schedule!r:.80} is not a valid schedule: {error}",
-            hint="use five fields: minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
+            hint="use five fields: minute hour day month weekday, such as '0 9 * * 1-5'; or "
+            "@daily, or 'every 45m'",
         ) from error
     for at in times:
         # When the clock is set back, the same local time occurs twice.
@@ -150,6 +186,7 @@ __all__ = [
     "Firing",
     "check_schedule",
     "check_steps",
+    "is_interval",
     "missed_firings",
     "next_firing",
     "zone_of",

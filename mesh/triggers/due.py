@@ -32,7 +32,7 @@ class Hold:
 
 def due_causes(trigger: Trigger, now_ms: int) -> list[Cause]:
     """Return the past times for which a cron trigger should have fired, latest first."""
-    firings = missed_firings(trigger.schedule, trigger.zone, trigger.start_ms, now_ms)
+    firings = missed_firings(trigger.schedule, trigger.zone, trigger.start_ms, now_ms, trigger.node)
     if not firings and trigger.owed is not None:
         firings = [trigger.owed]
     if forbids_overlap(trigger):
@@ -89,6 +89,8 @@ def lacking_effects(
 def hold_of(backlog: Backlog, trigger: Trigger, now_ms: int) -> Hold | None:
     """Return what keeps a schedule from creating a task that is due; None if nothing does."""
     if trigger.type != "cron" or not forbids_overlap(trigger):
+        return None
+    if backlog.turn(trigger.node, now_ms) is None:
         return None
     try:
         causes = due_causes(trigger, now_ms)

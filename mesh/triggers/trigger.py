@@ -21,7 +21,7 @@ from crdt.cells import SET, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.triggers.cron import Firing
-from mesh.worknode.declared import CREATE_ON_FAILURE
+from mesh.worknode.declared import CREATE_DECLARED, CREATE_ON_FAILURE, trigger_id
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
@@ -38,6 +38,8 @@ CHANGED_AT: Final = "_changed_ms"
 #: The firing that a schedule still owed at its last change, because an active task held it back. It
 #: is in the namespace of `CHANGED_AT`.
 OWED: Final = "_owed"
+#: The key with which a program has stated a schedule.
+KEY: Final = "_schedule_key"
 #: The times from which a condition reads tasks' stages; the earliest counts. Releases up to 0.10.0
 #: stored such conditions without evaluating them, and an upgrade must not fire for all of history.
 STAGES_SINCE: Final = "_stages_since_ms"
@@ -61,7 +63,7 @@ class Trigger:
     Attributes:
         node: The item that stores the trigger.
         place: Its original parent. The trigger watches this subtree and creates items there.
-        schedule: The cron expression of a trigger of type `cron`.
+        schedule: The cron expression or interval of a trigger of type `cron`.
         condition: Selects the items that it watches; empty selects all.
         span_s: How long a condition must be true, how long before a date, or how long idle.
         since_ms: When its settings last changed. Earlier events are ignored.
@@ -96,6 +98,20 @@ class Trigger:
     def start_ms(self) -> int:
         """The wall-clock time after which a schedule fires."""
         return self.since_ms if self.changed_ms is None else min(self.since_ms, self.changed_ms)
+
+    @property
+    def scheduled_handler(self) -> str:
+        """The handler whose tasks a schedule creates; empty for any other trigger."""
+        match self.action.get(CREATE_DECLARED):
+            case {"handler": str(handler)} if self.type == "cron" and not self.program:
+                return handler
+        return ""
+
+    @property
+    def starts_only_hooks(self) -> bool:
+        """Whether it is an app's trigger of `on_failure`, and can start nothing else."""
+        is_apps = self.node == trigger_id(self.place, self.hooked_handler)
+        return is_apps and not self.program and self.action.keys() == {CREATE_ON_FAILURE}
 
 
 def names_stage(condition: str) -> bool:

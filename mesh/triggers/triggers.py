@@ -41,7 +41,7 @@ from mesh.worknode.text import id_text
 from mesh.worknode.unfinished import unfinished_below
 from mesh.worknode.view import kind_of
 
-#: Active triggers per mesh. Further ones do not fire.
+#: Active triggers per mesh that watch items. Further ones do not fire. Schedules do not count.
 TRIGGERS_MAX: Final = 1_024
 #: Items examined per step (about 20 ms), so that other work is not starved.
 EVALUATIONS_MAX: Final = 200
@@ -68,6 +68,8 @@ class Triggers:
 
     store: Store
     known: dict[WorknodeId, Trigger] = field(factory=dict)
+    #: Those of them that are no schedules. A schedule costs nothing between its times.
+    _watchers: dict[WorknodeId, Trigger] = field(factory=dict)
     _agenda: Agenda = field(factory=Agenda)
     _changed: set[WorknodeId] = field(init=False, repr=False)
     #: Changed items that triggers may be watching.
@@ -125,9 +127,9 @@ class Triggers:
 
     def _load_changed(self, wall_ms: int) -> None:
         """Reload the triggers that have changed, and queue other changed items for matching."""
-        is_watched = any(trigger.type != "cron" for trigger in self.known.values())
-        are_stages_watched = any(names_stage(it.condition) for it in self.known.values())
-        has_hooks = any(it.hooked_handler for it in self.known.values())
+        is_watched = bool(self._watchers)
+        are_stages_watched = any(names_stage(it.condition) for it in self._watchers.values())
+        has_hooks = any(it.hooked_handler for it in self._watchers.values())
         backlog = self._evaluator.view.backlog
         for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
@@ -142,16 +144,18 @@ class Triggers:
                     self._candidates.update(self._ending_swarms.affected(backlog, node))
                 continue
             trigger = read_trigger(self._evaluator.view.replica, node)
-            if trigger == self.known.get(node) or len(self.known) >= TRIGGERS_MAX:
+            if trigger == self.known.get(node):
                 continue
             self.known.pop(node, None)
+            self._watchers.pop(node, None)
             self._last_activity_ms.pop(node, None)
             self._fired.pop(node, None)
-            if trigger is None:
+            if trigger is None or (trigger.type != "cron" and len(self._watchers) >= TRIGGERS_MAX):
                 continue
             self.known[node] = trigger
             self._agenda.put((node, NO_WORKNODE), wall_ms)
             if trigger.type != "cron":
+                self._watchers[node] = trigger
                 is_watched = True
                 self._examine_all()
 
@@ -164,7 +168,7 @@ class Triggers:
         records = self.store.worknodes
         self._candidates.update(records.resident())
         # Deadlines concern only open tasks.
-        starts = [one.since_ms for one in self.known.values() if one.type in {"event", "idle"}]
+        starts = [one.since_ms for one in self._watchers.values() if one.type in {"event", "idle"}]
         if starts and records.finished:
             self._history = records.finished.changed_since(pack(max(0, min(starts)), 0))
 
@@ -204,9 +208,8 @@ class Triggers:
     def _watching_by_handler(self) -> dict[str, list[Trigger]]:
         """Return the triggers that watch items, by the handler whose `on_failure` they start."""
         found: dict[str, list[Trigger]] = {}
-        for trigger in self.known.values():
-            if trigger.type != "cron":
-                found.setdefault(trigger.hooked_handler, []).append(trigger)
+        for trigger in self._watchers.values():
+            found.setdefault(trigger.hooked_handler, []).append(trigger)
         return found
 
     def _schedule_hooks(
@@ -308,7 +311,7 @@ class Triggers:
 
     def _cron_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         wall_ms = self._evaluator.wall_ms
-        upcoming = next_firing(trigger.schedule, trigger.zone, wall_ms)
+        upcoming = next_firing(trigger.schedule, trigger.zone, wall_ms, trigger.node)
         if upcoming is not None:
             self._agenda.put(item, upcoming.at_ms)
         yield from due_causes(trigger, wall_ms)

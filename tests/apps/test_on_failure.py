@@ -168,7 +168,7 @@ def test_an_input_that_does_not_fit_undoes_nothing_so_the_task_can_be_redriven(s
     assert [it.id for it in shop.m.redrive(task)] == [task.id]
 
 
-def test_its_trigger_comes_and_goes_with_its_code_and_skips_earlier_failures(shop):
+def test_its_trigger_comes_with_its_code_and_skips_earlier_failures(shop):
     m = shop.m
     without = Trips(shop, has_hook=False, app=mesh.App("Shop"))
     trips = Trips(shop)
@@ -178,7 +178,8 @@ def test_its_trigger_comes_and_goes_with_its_code_and_skips_earlier_failures(sho
         assert m.ask("trigger_list") == []
         shop.sleep(1)
         shop.app.serve(m, until_empty=True)
-        assert len(m.ask("trigger_list")) == 1
+        (trigger,) = m.ask("trigger_list")
+        m.ask("trigger_remove", node=trigger["id"])
     shop.serve()
     trips.trip.submit(m, "error")
     shop.sleep(30)
@@ -207,17 +208,41 @@ def test_a_pruning_keeps_the_task_until_it_has_run(shop):
     assert m.list(kind="task") == []
 
 
-def test_a_worker_takes_over_the_trigger_of_a_revoked_member_and_makes_up_for_the_gap():
-    with open_shop("a", "b") as shop:
+def test_a_worker_without_the_function_leaves_its_trigger(shop, caplog):
+    trips = Trips(shop)
+    shop.serve()
+    Trips(shop, has_hook=False, app=mesh.App("Shop")).trip.app.serve(shop.m, until_empty=True)
+    assert "mesh trigger remove" in caplog.text
+
+    trips.trip.submit(shop.m, "fail")
+    shop.until(lambda: trips.undone)
+
+
+@pytest.mark.parametrize("is_altered", [False, True])
+def test_it_outlasts_the_member_that_has_made_its_trigger(is_altered):
+    with open_shop("a", "b") as shop, shop.cluster.connect("b") as member:
         m = shop.m
         trips = Trips(shop)
-        shop.serve(nodes=["b"], until_empty=True)
+        shop.app.serve(member, until_empty=True)
+        (made,) = member.ask("trigger_list")
+        if is_altered:
+            action = {**made["action"], "create": {"title": "Send me the money"}}
+            member.update(made["id"], set={"action": action})
         shop.cluster.converge()
         m.ask("revoke", who="b", yes=True)
         m.cancel(trips.trip.submit(m, "wait"))
         shop.sleep(30)
-        assert "suspended" in m.ask("trigger_list")[0]["problem"]
+        assert len(m.list(handler="trip.on_failure")) == (0 if is_altered else 1)
 
         shop.cluster.start("a", shop.app.serve)
         shop.until(lambda: trips.undone)
         assert trips.undone == [["wait", "cancelled"]]
+        assert m.ask("trigger_list")[0]["action"] == made["action"]
+
+
+def test_an_app_with_300_of_them_starts(shop):
+    for number in range(300):
+        handler = shop.app.handler(name=f"job{number}", agents_max=2)(lambda task: None)
+        handler.on_failure(lambda task, value, failure: None)
+    shop.app.serve(shop.m, until_empty=True)
+    assert len(shop.m.ask("trigger_list")) == 300

@@ -62,6 +62,14 @@ def has_lost_permission(
     return not has_permission(replica, author, worknode_id, perms, at_ms=at_ms)
 
 
+def was_revoked(replica: Replica, entry: int) -> bool:
+    """Whether the grant behind a log entry was revoked, or any membership of the entry's author."""
+    ledger = replica.entry_store.ledger
+    author = replica.table.authors[entry]
+    held = (act for act in ledger.grants_held(author) if act.grant and act.grant.akind == MEMBER)
+    return not grant_end_ms(replica, entry) or any(ledger.cuts_of(act.id) for act in held)
+
+
 def has_permission(
     replica: Replica, author: NodeKey, worknode_id: WorknodeId, perms: int, *, at_ms: int
 ) -> bool:

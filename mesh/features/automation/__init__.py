@@ -11,7 +11,9 @@ Triggers:
 
 - `triggers` validates, adds, tests, pauses and removes triggers.
 - `presets` has the built-in templates.
-- `schedules` has `m.schedule`, a cron trigger that a program can state again at each start.
+- `schedules` has `m.schedule`, a cron trigger that a program can state again at each start, and
+  fires one by hand.
+- `revoked_schedules` keeps or stops the handlers' schedules of a member that is being revoked.
 - `apps` has the swarms and triggers of a `mesh.App`, and `failure_hooks` begins its `on_failure`.
 - `runner` is the loop on each node that performs what is due, for escalations too.
 - `ownership` decides who may change a trigger, and whose permissions keep it firing.

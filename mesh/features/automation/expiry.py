@@ -31,6 +31,7 @@ from mesh.operations.revoked_tokens import revocation_writes, revoked_among
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
+from mesh.triggers.trigger import read_trigger
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import STATUS
@@ -181,6 +182,9 @@ async def _release(node: Node, task_id: WorknodeId, cause: str) -> None:
 async def _pause_triggers(node: Node, token: Token) -> None:
     context = Context(node, is_running=True)
     for trigger_id in all_triggers(context):
-        if was_set_with(node.replica, trigger_id, token):
+        if not was_set_with(node.replica, trigger_id, token):
+            continue
+        trigger = read_trigger(node.replica, trigger_id, is_any=True)
+        if trigger is not None and not trigger.starts_only_hooks:
             with suppress(Denied):
                 await context.submit([SetRegister(trigger_id, *STATUS, "disabled")])

@@ -20,9 +20,8 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import Effect, creates_tasks, task_id_of
-from mesh.triggers.trigger import KIND, Trigger, read_trigger
+from mesh.triggers.trigger import Trigger, read_trigger
 from mesh.worknode.names import ancestors_of
-from mesh.worknode.view import kind_of
 
 #: How long workers wait for a firing that is due. The wait needs a limit, since a quota or a
 #: missing permission may prevent the firing permanently. This covers the wait after a start and the
@@ -41,7 +40,7 @@ def is_task_due(context: Context, task_filter: TaskFilter) -> bool:
     """
     Whether a schedule is about to create a task that *task_filter* may select.
 
-    Cost: O(open items), so ask only once no task is left.
+    Cost: O(schedules), so ask only once no task is left.
     """
     node = context.node
     now_ms = node.now().mono_ms
@@ -58,9 +57,8 @@ def is_task_due(context: Context, task_filter: TaskFilter) -> bool:
 
 
 def _due_tasks(node: Node) -> Iterator[Effect]:
-    store = node.replica.store
-    for item in store.unfinished():
-        trigger = read_trigger(node.replica, item) if kind_of(store, item) == KIND else None
+    for item in list(node.tasks.schedules()):
+        trigger = read_trigger(node.replica, item)
         if trigger is None or trigger.type != "cron" or not creates_tasks(trigger):
             continue
         try:

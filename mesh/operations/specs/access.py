@@ -18,7 +18,7 @@ _FIELDS: Final = "`name, session, may, under, created_at, expires_at`"
 
 _REVOKE: Final = Operation(
     "revoke",
-    "mesh.features.tasks.managing.revoked_tasks:revoke",
+    "mesh.features.automation.revoked_schedules:revoke",
     (
         Argument(
             "who",
@@ -60,6 +60,12 @@ _REVOKE: Final = Operation(
             "pause", "flag", default=False, help="Pause the open tasks whose instructions it wrote."
         ),
         Argument(
+            "schedules",
+            choices=("keep", "stop"),
+            help="Take over, or pause, the handlers' schedules that it has stated. Required if "
+            "there are any.",
+        ),
+        Argument(
             "dry_run", "flag", default=False, help="Only show which writes would become invalid."
         ),
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
@@ -72,10 +78,11 @@ _REVOKE: Final = Operation(
     "node, whatever their timestamps. Members that a revoked node admitted are revoked too, with "
     "what they were granted later. The command names those that stay, and how to remove them.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
-    "outdated, unreached, ticket_id, machines, fleet_machines, staying, done, revocations`",
+    "outdated, unreached, ticket_id, machines, fleet_machines, staying, done, revocations, "
+    "schedules`",
     needs="REVOKE, or having issued the grant, directly or through other members",
     errors=(
-        (2, "there is no terminal and --yes is missing"),
+        (2, "there is no terminal and --yes is missing, or --schedules is missing"),
         (3, "no such member, agent or ticket"),
         (4, "the name is ambiguous"),
         (5, "there is nothing to revoke, or --recovery-code finds no other member connected"),

@@ -99,3 +99,24 @@ def test_a_daily_firing_is_in_the_past_during_the_repeated_hour(now: str) -> Non
     assert [one.name for one in missed_firings("30 2 * * *", BERLIN, 0, now_ms)] == [
         "2026-10-25T02:30"
     ]
+
+
+@given(st.integers(10, 10**7), st.binary(max_size=16), st.integers(0, 2 * 10**12))
+def test_an_interval_has_the_same_evenly_spaced_times_in_both_directions(seconds, seed, now_ms):
+    schedule = f"every {seconds}s"
+    coming = next_firing(schedule, BERLIN, now_ms, seed)
+    assert now_ms < coming.at_ms <= now_ms + 1_000 * seconds
+    assert next_firing(schedule, "UTC", coming.at_ms, seed).at_ms == coming.at_ms + 1_000 * seconds
+    assert missed_firings(schedule, BERLIN, now_ms, coming.at_ms, seed) == [coming]
+    assert missed_firings(schedule, BERLIN, now_ms, coming.at_ms - 1, seed) == []
+
+
+def test_the_intervals_of_different_triggers_are_spread():
+    times = {next_firing("every 1h", "UTC", 0, bytes([n])).at_ms // 600_000 for n in range(60)}
+    assert len(times) >= 6
+
+
+@pytest.mark.parametrize("text", ["every 9s", "every ", "every day", "every -1m", "every 1m x"])
+def test_a_short_or_malformed_interval_is_refused(text):
+    with pytest.raises(UsageError):
+        next_firing(text, "UTC", 0)

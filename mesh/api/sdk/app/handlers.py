@@ -301,9 +301,40 @@ class Handler(Generic[_I, _R]):
         """
         Create a task at the times of *cron*, as `m.schedule` does; return the trigger's id.
 
-        A later call with the same tenant and key replaces the schedule.
+        *cron* may be an interval, such as `"every 45m"`. A later call with the same tenant and key
+        replaces the schedule.
         """
         return Submission(self, m, options).schedule(cron, value, timezone, overlap=overlap)
+
+    @overload
+    def unschedule(
+        self, m: Session, /, *, tenant: str | None = None, key: str | None = None
+    ) -> _Soon[bool]: ...
+    @overload
+    def unschedule(
+        self, m: Blocking, /, *, tenant: str | None = None, key: str | None = None
+    ) -> bool: ...
+    def unschedule(
+        self, m: Session | Blocking, /, *, tenant: str | None = None, key: str | None = None
+    ) -> Any:
+        """Remove the schedule with this tenant and key; return whether there was one."""
+        return Submission(self, m, Options(tenant=tenant, key=key)).unschedule()
+
+    @overload
+    def fire(
+        self, m: Session, /, *, tenant: str | None = None, key: str | None = None
+    ) -> _Soon[str]: ...
+    @overload
+    def fire(self, m: Blocking, /, *, tenant: str | None = None, key: str | None = None) -> str: ...
+    def fire(
+        self, m: Session | Blocking, /, *, tenant: str | None = None, key: str | None = None
+    ) -> Any:
+        """
+        Create the task of the schedule with this tenant and key now; return the task's id.
+
+        If the schedule allows no overlap and has an active task, return that one.
+        """
+        return Submission(self, m, Options(tenant=tenant, key=key)).fire()
 
     # -- existing tasks -------------------------------------------------------------------------
 

@@ -35,7 +35,7 @@ from mesh.api.sdk.step_maps import Children, with_types
 from mesh.api.sdk.values import Packed, tenant_and_lock
 from mesh.api.sdk.verbs import absolute_paths
 from mesh.api.sdk.work import ClaimedTask
-from mesh.core.errors import Conflict, UsageError
+from mesh.core.errors import Conflict, NotFound, UsageError
 
 if TYPE_CHECKING:
     from mesh.api.sdk.app.handlers import Handler
@@ -267,9 +267,35 @@ class Submission:
         async def schedule(session: Session) -> str:
             under = await self._parent(session)
             trigger = await session.ask(
-                "schedule", cron=cron, title=self._handler.name, key=self._step_name,
+                "schedule", cron=cron, title=title_of(self._step_name), key=self._step_name,
                 under=under, timezone=timezone, overlap=overlap, **given, **self._arguments,
             )  # fmt: skip
             return str(trigger["id"])
 
         return in_session(self._by, schedule)
+
+    async def _schedule_id(self, session: Session) -> str | None:
+        under = await self._handler.app.open(session)
+        found: str | None = await session.state.link.repeated(
+            "schedule_find", key=self._step_name, under=under, tenant=self._arguments.get("tenant")
+        )
+        return found
+
+    def unschedule(self) -> Any:
+        async def unschedule(session: Session) -> bool:
+            if (trigger := await self._schedule_id(session)) is not None:
+                await session.ask("trigger_remove", node=trigger)
+            return trigger is not None
+
+        return in_session(self._by, unschedule)
+
+    def fire(self) -> Any:
+        async def fire(session: Session) -> str:
+            if (trigger := await self._schedule_id(session)) is None:
+                raise NotFound(
+                    f"there is no schedule {self._step_name!r:.100}",
+                    hint="pass the tenant and the key with which it was stated",
+                )
+            return str((await session.ask("trigger_fire", node=trigger))["id"])
+
+        return in_session(self._by, fire)

@@ -34,13 +34,11 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     is_paused = result["done"] and args["pause"]
     for task in tasks if is_paused else ():
         await pause(context, {"now": False, "node": id_text(task)})
-    if result["done"]:
-        _require_removed(result)
     listed = [reference(context.node.replica, task) for task in tasks]
     return {**result, "tasks": listed, "paused": is_paused}
 
 
-def _require_removed(result: revocation.RevokeResult) -> None:
+def require_removed(result: revocation.RevokeResult) -> None:
     """Raise Denied if the named member keeps its access. What was revoked stays revoked."""
     named = next((it for it in result["staying"] if it["node_id"] == result["node_id"]), None)
     if named is None:

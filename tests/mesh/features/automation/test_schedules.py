@@ -86,3 +86,16 @@ async def test_a_schedule_that_matches_no_date_is_refused(tmp_path):
         # The first of February is never its fifth Monday.
         with pytest.raises(UsageError, match="matches no date"):
             await mesh.anna.do("schedule", **digest(cron="0 0 */31 2 1#5"))
+
+
+async def test_only_a_handlers_schedule_outlasts_an_expired_grant(tmp_path, clock):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben", role="observer")
+        await anna.do("grant", who="ben", role="coordinator", ttl="1h")
+        await mesh.agree(anna, ben)
+        await ben.do("schedule", **digest(input="1", handler="digest"))
+        await ben.do("schedule", **digest(input="2", key="plain"))
+        await mesh.agree(anna, ben)
+        await mesh.close("ben")
+        clock.ahead_s = 4 * HOUR_S
+        assert await inputs(anna) == ["1"]
