@@ -279,6 +279,11 @@ class Ledger:
         """
         return self._validator.member_until(author)
 
+    @property
+    def authority_version(self) -> tuple[int, int, int]:
+        """A value that changes whenever a grant or a root key may have gained or lost its force."""
+        return self._validator.judgements, len(self.links.acts), len(self.links.roots)
+
     def grants_held(self, author: NodeKey) -> Sequence[AuthorityEntry]:
         """Return all grants to *author* in arrival order. Do not modify the result."""
         return self.links.granted_to(author)

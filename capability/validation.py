@@ -62,6 +62,8 @@ class Validator:
     #: Authors that gained access, or lost it, since the last call of `take_changed_authors`.
     gained: set[NodeKey] = field(factory=set)
     lost: set[NodeKey] = field(factory=set)
+    #: How often an authority entry has been validated.
+    judgements: int = field(default=0, eq=False)
 
     def __attrs_post_init__(self) -> None:
         self.ends = LaneEnds(self._is_dead, VOID_SUFFIX_MAX)
@@ -377,6 +379,7 @@ class Validator:
 
     def validate_act(self, act: AuthorityEntry) -> bool:
         """Validate an authority entry, and return whether its validity changed."""
+        self.judgements += 1
         was_valid = act.counts
         was = act.verdict
         if act.flaw is not None:

@@ -196,6 +196,12 @@ DRILLS: Final[dict[str, Drill]] = {
         evolve(_CALM, load=Load(eventual_per_s=1.0, eventual={"create": 1, "move": 4})),
         ("tree",),
     ),
+    "old grants": Drill(
+        "cached grants outlast a change of rights (`mesh.replica.write.session_grants`)",
+        plant("capability.ledger:Ledger", "authority_version", lambda _original: 0),
+        _WITH_AGENTS,
+        ("authority",),
+    ),
     "what waited is not written": Drill(
         "entries buffered behind a gap are applied but not stored (`mesh.replica.admission`)",
         plant("mesh.replica.admission:Admission", "_admit", bugs.drops_buffered_entries),

@@ -4,7 +4,7 @@ Authorization (P3): no honest host applies an operation that no grant covers.
 The replicas' own validator is not consulted. Intruders know by construction which of their
 operations are authorized, and the dots of the others must never appear on an honest host. The write
 checkers verify that these change no counter and remove nothing. Authorized operations must be
-present after the faults are healed.
+present after the faults are healed. The grants that a host has cached must be the current ones.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from capability import ops
 from crdt.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from mesh.core.records import PutEntry, Record
 from mesh.worknode import reading
+from simulations.checkers.caches import stale_grants
 from simulations.checkers.checker import Checker
 from simulations.intruder import Intruder, IntruderOp
 
@@ -42,6 +43,8 @@ class Authority(Checker):
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         if not host.is_honest or not host.is_up:
             return
+        stale = next(stale_grants(host.running.replica), "")
+        self.require(host, stale, that=not stale)
         for intruder in self.intruders():
             for record in records:
                 if type(record) is PutEntry:

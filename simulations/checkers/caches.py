@@ -1,4 +1,4 @@
-"""Compares what a replica has cached with fresh values. The checker `tree` calls this."""
+"""Compares what a replica has cached with fresh values. The checkers call this."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from mesh.worknode.routine import routine_kind
 from mesh.worknode.task import general_row, row_of
 
 if TYPE_CHECKING:
+    from mesh.replica.replica import Replica
     from mesh.worknode.store import Store
 
 
@@ -25,6 +26,14 @@ def stale_inheritance(store: Store) -> Iterator[str]:
         for derive, value in list(known.items()):
             if derive(store, parent) != value:
                 yield f"the cached {derive.__name__} of item {parent.hex()[:8]} is stale"
+
+
+def stale_grants(replica: Replica) -> Iterator[str]:
+    """Describe each session whose cached grants differ from fresh ones."""
+    grants = replica.writer.session_grants
+    for session in list(grants.by_session):
+        if list(grants.cached(session)) != list(grants.unrevoked(session)):
+            yield f"the cached grants of the session {session.hex()[:8] or 'of the node'} are stale"
 
 
 def wrongly_routine(store: Store) -> Iterator[str]:

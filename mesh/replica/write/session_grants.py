@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from copy import copy
+from itertools import chain, islice, tee
 from typing import Final
 
 from attrs import evolve
@@ -106,6 +107,9 @@ class SessionGrants:
     _presented: bytes = b""
     _presented_from: tuple[tuple[bytes, Authority], ...] = ()
     _ticket: bytes = field(init=False)
+    #: The cached `unrevoked` grants of each session, and the `authority_version` they are for.
+    by_session: dict[bytes, Iterator[Authority]] = field(factory=dict)
+    _cached_for: object = None
 
     def __attrs_post_init__(self) -> None:
         seed = self.entry_store.reader.meta(META_JOIN_SEED)
@@ -136,19 +140,34 @@ class SessionGrants:
         return list(self._unexpired(session, now))
 
     def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
+        stamp_ms = self.stamp_ms(now)
+        for candidate in self.cached(session):
+            if candidate.nbf_ms <= stamp_ms < candidate.exp_ms:
+                yield candidate
+
+    def cached(self, session: bytes) -> Iterator[Authority]:
+        """Return what `unrevoked` would, which is derived again only after a change of rights."""
+        version = self.entry_store.ledger.authority_version, self.author
+        if version != self._cached_for or len(self.by_session) > SESSIONS_MAX:
+            self.by_session = {}
+            self._cached_for = version
+        if session not in self.by_session:
+            (self.by_session[session],) = tee(self.unrevoked(session), 1)
+        # A copy of a `tee` shares what any copy has produced, and is still lazy.
+        return copy(self.by_session[session])
+
+    def unrevoked(self, session: bytes) -> Iterable[Authority]:
+        """Return the grants that a session can write under, whatever their periods."""
         ledger = self.entry_store.ledger
         root = ledger.authority(b"", self.author) if ledger.is_current_root(self.author) else None
-        stamp_ms = self.stamp_ms(now)
         issued_grants = self._of_session(session) if session else ()
         if any(self._is_revoked(issued) for issued in issued_grants):
-            return  # Falling back to the node's grant would defeat the revocation.
+            return ()  # Falling back to the node's grant would defeat the revocation.
         narrow = restricting(issued_grants)
         own = self._valid_authorities(narrow or issued_grants)
         # A session limited to a subtree or a role must not fall back to the node's permissions.
         others = () if narrow else chain(() if root is None else (root,), self._of_node())
-        for candidate in chain(own, others):
-            if candidate.nbf_ms <= stamp_ms < candidate.exp_ms:
-                yield candidate
+        return chain(own, others)
 
     def has_full_scope(self, session: bytes) -> bool:
         """Whether a session has a grant that covers as much of the tree as its node's."""
