@@ -469,6 +469,10 @@ class Store:
             return node == self.root or bool(self._hot[node].creates)
         return node == self.root or is_created(self.worknodes.mark(node) or 0)
 
+    def is_routine(self, node: WorknodeId) -> bool:
+        """Whether an item is routine (`mesh.worknode.routine`), as far as is known in memory."""
+        return node in self._hot and bool(routine_kind(self._hot[node]))
+
     def notable(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
         """Return *nodes* without the routine items (`mesh.worknode.routine`). None is decoded."""
         hot = self._hot

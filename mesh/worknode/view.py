@@ -122,7 +122,6 @@ class Views:
     kinds: KindRegistry = field(init=False)
     _secrets: list[str] = field(init=False, repr=False)
     _author_names: dict[NodeKey, str] = field(factory=dict, init=False)
-    _declared_cells: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     _renamed: dict[str, dict[CellKey, str]] = field(factory=dict, init=False)
     #: The paths of the items viewed so far, and of their ancestors.
     _places: dict[WorknodeId, PathInfo] = field(factory=dict, init=False)
@@ -170,7 +169,7 @@ class Views:
             renamed = self._renamed[kind.name] = {
                 declared.cell: declared.renamed for declared in kind.fields if declared.renamed
             }
-        for key in self._in_order(reader, kind):
+        for key in self._in_order(reader, kind, has_renamed=bool(renamed)):
             value = self._cell(node, reader, key)
             if value is None or value == [] or is_endless(key, reader.cells):
                 continue
@@ -182,16 +181,13 @@ class Views:
             fields_by_name[name] = replace_secrets(value, self._secrets) if self._secrets else value
         return dict(sorted(fields_by_name.items()))
 
-    def _in_order(self, reader: FieldReader, kind: Kind) -> list[CellKey]:
-        declared = self._declared_cells.get(kind.name)
-        if declared is None:
-            declared = self._declared_cells[kind.name] = frozenset(
-                field.cell for field in kind.fields if not _is_hidden(field.cell)
-            )
-        keys = reader.cell_keys()
-        # The cell that the schema declares comes first, so that it gets the plain name.
-        others = [key for key in keys if key not in declared and not _is_hidden(key)]
-        return [key for key in keys if key in declared] + others
+    def _in_order(self, reader: FieldReader, kind: Kind, *, has_renamed: bool) -> list[CellKey]:
+        keys = [key for key in reader.cell_keys() if not _is_hidden(key)]
+        if has_renamed or len({name for _, name, _ in keys}) < len(keys):
+            # The cell that the schema declares comes first, so that it gets the plain name.
+            declared = {field.cell for field in kind.fields}
+            keys.sort(key=lambda key: key not in declared)
+        return keys
 
     def _cell(self, node: WorknodeId, reader: FieldReader, key: CellKey) -> Json:
         """Return one field as JSON: its single value, a counter's total, or a list of values."""

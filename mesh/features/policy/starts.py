@@ -30,9 +30,8 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.declared import limiting_items
+from mesh.worknode.declared import limits_over
 from mesh.worknode.gates import checked_task, lineage
-from mesh.worknode.inheritance import per_parent
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import LOST
 from mesh.worknode.tenants import TENANT_RATE, stored_value, swarm_of
@@ -72,17 +71,9 @@ def stored_rate(store: Store, subtree: WorknodeId, register: tuple[int, str]) ->
     return None
 
 
-@per_parent
-def _rates_from(store: Store, parent: WorknodeId) -> list[Rate]:
-    return [rate for it in (parent, *store.ancestors(parent)) if (rate := rate_of(store, it))]
-
-
 def rates_on(store: Store, item: WorknodeId) -> list[Rate]:
     """Return the rates of an item and its ancestors, nearest first."""
-    first, *above = limiting_items(store, item)
-    inherited = _rates_from(store, above[0]) if above else ()
-    own = rate_of(store, first)
-    return [own, *inherited] if own else list(inherited)
+    return limits_over(store, item, rate_of)
 
 
 @define(eq=False)

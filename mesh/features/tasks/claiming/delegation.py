@@ -128,6 +128,8 @@ async def wait_for_grant(context: Context, name: str | None) -> bool:
     delays only the first of its calls.
     """
     node = context.node
+    if not node.beats.region:
+        return False
     under = resolve(node.replica, name) if name else None
 
     def expected() -> set[WorknodeId]:
@@ -141,7 +143,7 @@ async def wait_for_grant(context: Context, name: str | None) -> bool:
         }
 
     remaining_ms = GRANT_WAIT_MS - node.waiting.waited_ms(context.session, node.now().mono_ms)
-    if remaining_ms <= 0 or not node.beats.region or not (swarms := expected()):
+    if remaining_ms <= 0 or not (swarms := expected()):
         return False
     with trio.move_on_after(remaining_ms / 1000):
         while expected() == swarms:  # noqa: ASYNC110 - grants and heartbeats raise no event

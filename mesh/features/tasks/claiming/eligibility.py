@@ -189,6 +189,7 @@ class Eligibility:
     _hiccup: Hiccup | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
     _grant_lasts: _TaskPredicate = field(init=False)
+    _is_at_limit: dict[WorknodeId, bool] = field(factory=dict, init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -245,11 +246,13 @@ class Eligibility:
         """Return whether a pause of the caller, a rate or a budget stops all of *container*."""
         if container in self.task_filter.skipped_swarms:
             return True
-        is_reached = self._rates is not None and self._rates.on(container) is not None
-        is_barred = is_reached or over_budget(self.context, container) is not None
-        if is_barred:
-            rest_if_at_limit(self.context.node, container)
-        return is_barred
+        if container not in self._is_at_limit:
+            is_reached = self._rates is not None and self._rates.on(container) is not None
+            is_at_limit = is_reached or over_budget(self.context, container) is not None
+            if is_at_limit:
+                rest_if_at_limit(self.context.node, container)
+            self._is_at_limit[container] = is_at_limit
+        return self._is_at_limit[container]
 
     def shortcuts(self) -> Shortcuts:
         """Return what the backlog may assume about the tasks that `accepts` refuses."""

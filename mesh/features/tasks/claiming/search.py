@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from typing import NamedTuple
+from functools import cache, partial
+from typing import NamedTuple, TypeAlias
 
 from attrs import evolve
 
@@ -19,6 +20,9 @@ from mesh.features.tasks.claiming.stacking import stackable
 from mesh.operations.context import Context
 from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice, Offers
+
+#: The filters to try in turn. The offers of each are built when they are first needed.
+_Passes: TypeAlias = list[tuple[TaskFilter, Callable[[], Offers]]]
 
 
 class Selection(NamedTuple):
@@ -54,11 +58,12 @@ class Search:
     def select(self) -> Selection:
         """Choose tasks that can share one claim. Each counts as taken while the next is chosen."""
         if self._is_in_vain():
+            self.context.subtree(self.task_filter.under)  # It may be gone.
             return Selection([], 0.0)
         promised = self.context.node.tasks.promised
         tasks: list[WorknodeId] = []
         with one_reading():
-            passes = [(task_filter, self._offers(task_filter)) for task_filter in self._filters()]
+            passes = [(it, cache(partial(self._offers, it))) for it in self._filters()]
             task, pause_s = self._next(passes)
             try:
                 while task is not None and task not in promised:
@@ -76,7 +81,6 @@ class Search:
         node = self.context.node
         if not self.task_filter.is_loop or self.task_filter.stack:
             return False
-        self.context.subtree(self.task_filter.under)  # It may be gone.
         node.tasks.advance(node.now().wall_ms)
         return not node.tasks.offered_max(node.node_key)
 
@@ -84,13 +88,13 @@ class Search:
         """The claim of an exclusive task waits for its voters, so no other shares it."""
         return self.context.node.replica.store.worknodes[task].is_exclusive
 
-    def _further(self, passes: list[tuple[TaskFilter, Offers]]) -> WorknodeId | None:
+    def _further(self, passes: _Passes) -> WorknodeId | None:
         task, pause_s = self._next(passes)
         return None if task is None or pause_s or self._is_exclusive(task) else task
 
-    def _next(self, passes: list[tuple[TaskFilter, Offers]]) -> Choice:
+    def _next(self, passes: _Passes) -> Choice:
         for task_filter, available in passes:
-            task, pause_s = self._best(task_filter, available)
+            task, pause_s = self._best(task_filter, available())
             if task is not None or pause_s:
                 return task, pause_s
         return None, 0.0

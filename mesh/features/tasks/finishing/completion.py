@@ -233,13 +233,14 @@ async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs)
         context.warn("`folder` is ignored for API tokens; pass `commit` and `files` instead")
         args = {**args, "folder": None}
     plans = list(plans_over(context.node.replica, task_id))
-    if not plans and not needs_delivery(context, task_id):
+    if args["folder"] and not plans and not needs_delivery(context, task_id):
         args = {**args, "folder": None}  # Nothing needs git's answer.
     change = await submitted(context, task_id, args)
     deleted: set[str] = set()
     if args["folder"] and change.commit and any(plan.keep for plan in plans):
         deleted = await commits.absent(args["folder"], change.commit, change.files)
-    await check_paths(context, change.files, task_id, deleted=deleted)
+    if change.files:
+        await check_paths(context, change.files, task_id, deleted=deleted)
     return change
 
 
