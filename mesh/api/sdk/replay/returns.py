@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from mesh.api.sdk.typed.converter import Converter
@@ -15,11 +15,16 @@ def converter_of(returns: Any) -> Converter | None:
 
     Raises UsageError if no result could be read as that type.
     """
-    return None if returns is None else _converter_of(returns)
+    if returns is None:
+        return None
+    try:
+        hash(returns)
+    except TypeError:  # `Annotated` may have any metadata.
+        return _new_converter(returns)
+    return _cached_converter(returns)
 
 
-@lru_cache(maxsize=256)
-def _converter_of(returns: Any) -> Converter:
+def _new_converter(returns: Any) -> Converter:
     from mesh.api.sdk.typed.converter import Converter, Role  # noqa: PLC0415 - slow to import
 
     if isinstance(returns, Converter):
@@ -27,6 +32,9 @@ def _converter_of(returns: Any) -> Converter:
     converter = Converter(returns, Role.CONVERSION)
     converter.check("a step's result")
     return converter
+
+
+_cached_converter: Final = lru_cache(maxsize=256)(_new_converter)
 
 
 def result_name(step: str) -> str:

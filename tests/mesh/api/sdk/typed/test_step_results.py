@@ -5,11 +5,13 @@ import sys
 from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
+from typing import Annotated
 
 import pydantic
 import pytest
 
 import mesh
+from mesh.api.sdk.replay.returns import converter_of
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import result_json
 from tests.cli.machine import ROOT
@@ -178,6 +180,10 @@ def test_a_change_is_logged(m, jobs, caplog):
     task = m.create("Agent", under=jobs)
     serve(m, lambda task: task.step("price", dict, cents=3, returns=Price).cents, task)
     assert "cents was 3, and is 300" in caplog.text
+
+
+def test_an_annotation_may_have_metadata_that_cannot_be_hashed():
+    assert converter_of(Annotated[int, {"unit": "cents"}]).pack_step(3, "a price")[0].text == "3"
 
 
 @pytest.mark.slow
