@@ -17,9 +17,9 @@ from typing import Any, Final
 from mesh.api.sdk.response_fields import details_of, member, text_of, usage_of
 
 _TICKS_PER_USD: Final = 10**10
-#: Some gateways state a `cost` in a unit of their own, such as credits. So a figure is not taken
-#: for dollars if it exceeds this much for the request and for each token. Both are guesses, above
-#: the price of the dearest models.
+#: Other gateways may state a bare `cost` in a unit of their own, such as credits. So such a figure
+#: is not taken for dollars if it exceeds this much for the request and for each token. Both are
+#: guesses, above the price of the dearest models.
 _REQUEST_USD_MAX: Final = 10.0
 _TOKEN_USD_MAX: Final = 0.001
 #: Where an integration puts a cost that its framework has read, among a response's details.
@@ -40,11 +40,11 @@ def reported_usd(response: Any, tokens: float) -> float | None:
     else:
         # For other providers, PydanticAI's `usage.cost` may be its own estimate.
         places.append(member(usage, "details"))
-    usd = next((it for it in map(_stated_in, places) if it is not None), None)
-    return usd if usd is not None and usd <= _REQUEST_USD_MAX + tokens * _TOKEN_USD_MAX else None
+    stated = (_stated_in(place, tokens) for place in places)
+    return next((usd for usd in stated if usd is not None), None)
 
 
-def _stated_in(usage: Any) -> float | None:
+def _stated_in(usage: Any, tokens: float) -> float | None:
     if ticks := _amount(member(usage, "cost_in_usd_ticks")):
         return ticks / _TICKS_PER_USD
     cost = member(usage, "cost")
@@ -53,6 +53,9 @@ def _stated_in(usage: Any) -> float | None:
     if usd is not None and is_byok:
         upstream = _amount(member(member(usage, "cost_details"), "upstream_inference_cost"))
         return None if upstream is None else usd + upstream
+    is_bare = is_byok is None and _amount(cost) is not None
+    if usd is not None and is_bare and usd > _REQUEST_USD_MAX + tokens * _TOKEN_USD_MAX:
+        return None
     # OpenRouter has free models. Other hosts state 0 if they do not know the price.
     return usd if usd or is_byok is False else None
 
