@@ -78,15 +78,10 @@ class FileRecord:
 
 def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     """Return the metadata of the attached file with id *node*; None if that item is not a file."""
-    creation = store.creation(node)
-    if creation is None or creation[1].kind != KIND:
+    if (content := _content(store, node)) is None or (creation := store.creation(node)) is None:
         return None
+    digest, size, media_type = content
     record = store.worknodes[node]
-    match record.value(NS_PLAIN, CONTENT):
-        case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
-            pass
-        case _:
-            return None
     parent = store.parent(node)
     return FileRecord(
         id=node,
@@ -108,12 +103,18 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
 
 def digest_of(store: Store, node: WorknodeId) -> bytes | None:
     """Return the `digest` of a `file_record`, without reading the rest; None for other items."""
+    content = _content(store, node)
+    return None if content is None else content[0]
+
+
+def _content(store: Store, node: WorknodeId) -> tuple[bytes, int, str] | None:
+    """Return a file's digest, size and media type; None for any other item."""
     creation = store.creation(node)
     if creation is None or creation[1].kind != KIND:
         return None
     match store.value(node, NS_PLAIN, CONTENT):
-        case (int(tag), bytes(digest), int(), str()) if tag == TAG_ATTACHMENT:
-            return digest
+        case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
+            return digest, size, media_type
     return None
 
 
@@ -139,8 +140,8 @@ def is_internal(store: Store, node: WorknodeId) -> bool:
     That holds for a file attached automatically, such as a run's log or a patch, and for the parts
     and the marker of a restarted task.
     """
-    if (record := file_record(store, node)) is not None:
-        return record.role in INTERNAL_ROLES
+    if _content(store, node) is not None:
+        return store.value(node, NS_PLAIN, ROLE) in INTERNAL_ROLES
     return marker_kind(store, node) == OF_RESTART or part_of(store, node) is not None
 
 

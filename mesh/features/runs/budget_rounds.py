@@ -16,7 +16,6 @@ from crdt.classes import define, field
 from mesh.features.policy.spending import hard_budgets, one_reading, spending_on
 from mesh.node.node import Node
 from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.gates import lineage
 
 #: The idle budgets that one pass reads. A guess.
 IDLE_PER_PASS: Final = 8
@@ -37,9 +36,7 @@ class BudgetRounds:
         due = {*self._remaining[-IDLE_PER_PASS:]}
         del self._remaining[-IDLE_PER_PASS:]
         if due:
-            parents = {store.parent(task) for task in node.tasks.claims.tasks(None)}
-            due.update(item for it in parents if it for item in lineage(store, it))
-            due.update(node.tasks.claims.tasks(None), self._feed.changed)
+            due.update(node.tasks.budgeted_in_use(), store.notable(self._feed.changed))
         self._feed.changed.clear()
         with one_reading():
             for item in sorted(due):
