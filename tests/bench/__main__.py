@@ -29,6 +29,8 @@ BENCHMARKS = (
     "claims",
     "task_cost",
     "tiny_tasks",
+    "ways_to_serve",
+    "search",
     "tenants",
     "apps",
     "steps",

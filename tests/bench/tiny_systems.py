@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +25,7 @@ from tests.waiting import wait_until
 
 _JOBS: Final = 20
 _WAIT_S_MAX: Final = 150
+_MESH: Final = (sys.executable, "-m", "cli", "--home", "home")
 
 
 class System(NamedTuple):
@@ -42,28 +44,86 @@ def text(number: int) -> str:
     return f"{number:200}"
 
 
-@contextmanager
-def _mesh() -> Iterator[System]:
-    import mesh
+def _handle(task: Any) -> Any:
+    if "steps" not in task.input:
+        return double(task.input)
+    for number in range(task.input["steps"]):
+        task.step("call", text, number)
+    return None
 
-    def handle(task: Any) -> Any:
-        if "steps" not in task.input:
-            return double(task.input)
-        for number in range(task.input["steps"]):
-            task.step("call", text, number)
-        return None
 
+async def _handle_async(task: Any) -> Any:
+    async def call(number: int) -> str:
+        return text(number)
+
+    if "steps" not in task.input:
+        return double(task.input)
+    for number in range(task.input["steps"]):
+        await task.step("call", call, number)
+    return None
+
+
+def _submitter(m: Any, read: Callable[[Any], Any] = lambda result: result) -> System:
     def batch(inputs: list[Any]) -> list[Any]:
         outcomes = sorted(m.map(inputs), key=lambda done: done.index)
         m.ask("search", text="nosuchword")
-        return [done.result for done in outcomes]
+        return [read(done.result) for done in outcomes]
 
     def single(value: Any) -> Any:
-        return m.result(m.create("one", input=value))
+        return read(m.result(m.create("one", input=value)))
+
+    return System(batch, single, lambda count: single({"steps": count}))
+
+
+def _serve(m: Any) -> None:
+    m.serve(_handle, under="/", jobs=_JOBS)
+
+
+def _serve_async(backend: str, _: Any) -> None:
+    import anyio
+
+    import mesh
+
+    async def serve() -> None:
+        async with mesh.connect(home="home") as m:
+            await m.serve(_handle_async, under="/", jobs=_JOBS)
+
+    anyio.run(serve, backend=backend)
+
+
+@contextmanager
+def _mesh(serve: Callable[[Any], None] = _serve) -> Iterator[System]:
+    import mesh
 
     with mesh.init(home="home", listen=[], mdns=False) as m:
-        threading.Thread(target=lambda: m.serve(handle, under="/", jobs=_JOBS), daemon=True).start()
-        yield System(batch, single, lambda count: single({"steps": count}))
+        threading.Thread(target=serve, args=(m,), daemon=True).start()
+        yield _submitter(m)
+
+
+@contextmanager
+def _separate_node() -> Iterator[Any]:
+    import mesh
+
+    subprocess.run([*_MESH, "init"], check=True, capture_output=True)
+    with _running(*_MESH, "up", "--foreground", "--listen", "127.0.0.1:0", "--no-mdns"):
+        wait_until(lambda: not subprocess.run([*_MESH, "health"], check=False).returncode, "a node")
+        with mesh.connect(home="home") as m:
+            yield m
+
+
+@contextmanager
+def _mesh_up() -> Iterator[System]:
+    with _separate_node() as m:
+        threading.Thread(target=_serve, args=(m,), daemon=True).start()
+        yield _submitter(m)
+
+
+@contextmanager
+def _mesh_work() -> Iterator[System]:
+    script = """echo $((2 * $(tr -cd 0-9 < "$MESH_INPUT_FILE")))"""
+    work = ("work", "--under", "/", "--jobs", str(_JOBS), "--no-keep-awake")
+    with _separate_node() as m, _running(*_MESH, *work, "--", "sh", "-c", script):
+        yield _submitter(m, lambda printed: {"n": int(printed)})._replace(steps=None)
 
 
 def _celery_app() -> tuple[Any, Any]:
@@ -123,7 +183,15 @@ def _dbos() -> Iterator[System]:
         DBOS.destroy()
 
 
-_SYSTEMS: Final = {"mesh": _mesh, "celery": _celery, "dbos": _dbos}
+_SYSTEMS: Final = {
+    "mesh": _mesh,
+    "mesh asyncio": partial(_mesh, partial(_serve_async, "asyncio")),
+    "mesh trio": partial(_mesh, partial(_serve_async, "trio")),
+    "mesh up": _mesh_up,
+    "mesh work": _mesh_work,
+    "celery": _celery,
+    "dbos": _dbos,
+}
 
 
 def _wall_s(system: System, work: str, count: int) -> float | None:

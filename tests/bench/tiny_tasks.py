@@ -137,13 +137,16 @@ def compare(
 
 
 def run_benchmark() -> Results:
-    seconds = compare(MESHES | dict(_installed()))
+    return results_of(compare(MESHES | dict(_installed())))
+
+
+def results_of(seconds: Mapping[tuple[str, str], list[float]]) -> Results:
+    """Return the median of each figure, and how the entrant "mesh" compares with it."""
     rows = []
     for (what, name), taken_s in sorted(seconds.items()):
         pairs = zip(seconds[what, "mesh"], taken_s, strict=True)
         ratio = statistics.median(own_s / other_s for own_s, other_s in pairs)
         beside = "" if name == "mesh" else f"the mesh takes {ratio:.2f} times that"
-        rows.append(
-            Row(what, name, f"{ROUNDS} rounds", 1e3 * statistics.median(taken_s), "ms", beside)
-        )
+        median_ms = 1e3 * statistics.median(taken_s)
+        rows.append(Row(what, name, f"{len(taken_s)} rounds", median_ms, "ms", beside))
     return Results(tuple(rows))

@@ -17,6 +17,8 @@ from mesh.worknode import routine
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.text import id_bytes
 from simulations.checkers.caches import wrongly_routine
+from simulations.run import Plan, simulate
+from simulations.workload import Load
 from tests.mesh.features.index.workload import WORDS, disable_backoff, work
 from tests.mesh.features.members import mesh_of
 
@@ -91,6 +93,16 @@ async def test_a_field_that_is_wrongly_listed_as_routine_is_found(tmp_path, monk
     found = await differences(tmp_path, monkeypatch, seed=0)
     assert "the answers differ" in found
     assert any("differs from the general one" in it for it in found)
+
+
+@pytest.mark.full
+def test_a_simulation_is_as_if_nothing_were_routine(monkeypatch):
+    load = Load(regional_agents=2, tasks=(("eu", 20),), work_s=2.0)
+    plan = Plan(scenario="routine", nodes=3, minutes=0.5, regions=("eu",), load=load)
+    usual = simulate(plan)
+    monkeypatch.setattr(routine, "FIELDS", {})
+    general = simulate(plan)
+    assert (usual.trace_hash, usual.violations) == (general.trace_hash, ())
 
 
 async def test_the_reconciler_passes_over_routine_tasks_unless_they_run_here(tmp_path):

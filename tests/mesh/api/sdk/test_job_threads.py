@@ -14,13 +14,13 @@ from mesh.api.sdk.job_threads import JobThreads
 on_each_loop = pytest.mark.parametrize("backend", ["asyncio", "trio"])
 
 
-@on_each_loop
-def test_a_blocked_job_delays_neither_the_next_nor_the_news_of_an_earlier_one(backend):
+def released_in_order(backend, wait_s):
+    """Run forty short jobs, and two that wait for the news of them all."""
     may_end = threading.Event()
     ended = []
 
     async def run(threads, name):
-        ended.append(await threads.run(lambda: name if name != "slow" else may_end.wait(30)))
+        ended.append(await threads.run(lambda: name if name != "slow" else may_end.wait(wait_s)))
         if len(ended) == 40:
             may_end.set()
 
@@ -31,7 +31,23 @@ def test_a_blocked_job_delays_neither_the_next_nor_the_news_of_an_earlier_one(ba
                 group.start_soon(run, threads, name)
 
     anyio.run(main, backend=backend)
-    assert [it is True for it in ended] == [False] * 40 + [True] * 2
+    return [it is True for it in ended] == [False] * 40 + [True] * 2
+
+
+@on_each_loop
+def test_a_blocked_job_delays_neither_the_next_nor_the_news_of_an_earlier_one(backend):
+    assert released_in_order(backend, 30)
+
+
+def test_a_thread_that_leaves_the_next_job_waiting_is_found(monkeypatch):
+    start, started = JobThreads._recruit, []
+
+    def only_once(threads):
+        if not started:
+            started.append(start(threads))
+
+    monkeypatch.setattr(JobThreads, "_recruit", only_once)
+    assert not released_in_order("trio", 0.1)
 
 
 @on_each_loop

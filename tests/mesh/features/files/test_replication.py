@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -209,11 +210,14 @@ async def test_leaving_waits_for_sole_copies(tmp_path: Path) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("nodes", [8, pytest.param(19, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("has_bug", [False, True])
 def test_a_large_mesh_copies_a_file_although_its_first_ranks_have_died(
-    tmp_path, monkeypatch, nodes
+    tmp_path, monkeypatch, nodes, has_bug
 ):
     monkeypatch.undo()  # Virtual time needs no shorter periods.
     monkeypatch.setattr(replication, "_FEW_TAKERS", nodes - 3)
+    if has_bug:
+        monkeypatch.setattr(replication.Replicator, "_take_back_left_files", AsyncMock())
     (tmp_path / "report").write_bytes(b"figures")
 
     async def key_of(node):
@@ -230,4 +234,5 @@ def test_a_large_mesh_copies_a_file_although_its_first_ranks_have_died(
         m.ask("attach", node="/", files=[str(tmp_path / "report")])
         cluster.sleep(6 * placement.STEP_S)
         (file,) = m.ask("file_list", node="/")
-    assert {holder.partition(" ")[0] for holder in file["copies"]} >= {"node-1", *ranked[4:6]}
+    holders = {holder.partition(" ")[0] for holder in file["copies"]}
+    assert (holders >= {"node-1", *ranked[4:6]}) != has_bug

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from contextlib import nullcontext
 from datetime import datetime
 
 import pytest
 
+from mesh.features.tasks.claiming import best_claims
 from mesh.testing import Cluster
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
@@ -44,6 +46,12 @@ async def test_a_limit_counts_the_earlier_tasks_of_the_list(tmp_path, limit):
             await anna.do("budget_rate", node=swarm, rate="3/1h")
         assert await take(anna) == ["0", "1", "2", "outside"]
         assert await take(anna) == []
+
+
+async def test_a_list_that_does_not_count_its_earlier_tasks_is_found(tmp_path, monkeypatch):
+    monkeypatch.setattr(best_claims, "claiming", lambda *_: nullcontext())
+    with pytest.RaisesGroup(AssertionError):
+        await test_a_limit_counts_the_earlier_tasks_of_the_list(tmp_path, "budget")
 
 
 async def test_tasks_that_no_single_grant_covers_are_claimed_in_turn(tmp_path):
