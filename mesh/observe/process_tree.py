@@ -37,11 +37,13 @@ class ProcessTree(NamedTuple):
         marker: An environment variable that identifies them by inheritance, as `NAME=VALUE`.
         leader: The command's own process, if known. It may have exited.
         known: Processes that were members earlier.
+        since: No process that began earlier has the marker, so its environment need not be read.
     """
 
     marker: str
     leader: Process | None = None
     known: frozenset[Process] = frozenset()
+    since: float = 0
 
     @classmethod
     def of_worker(cls, session: str, leader: Process | None = None) -> ProcessTree:
@@ -63,7 +65,8 @@ class ProcessTree(NamedTuple):
         pids = [process.pid for process in self.known if is_running(process)]
         for entry in process_table():
             children[entry.parent].append(entry.pid)
-            if entry.session == session or (self.marker and has_variable(entry.pid, self.marker)):
+            may_be_marked = self.marker and entry.began >= self.since
+            if entry.session == session or (may_be_marked and has_variable(entry.pid, self.marker)):
                 pids.append(entry.pid)
         for pid in pids:
             pids.extend(children.pop(pid, ()))

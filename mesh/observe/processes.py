@@ -6,6 +6,7 @@ The source is /proc on Linux, and psutil on macOS.
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 from collections.abc import Iterator
@@ -46,6 +47,8 @@ class TableEntry(NamedTuple):
     pid: int
     parent: int
     session: int
+    #: When it started, in the system's own unit; infinite if that is unknown.
+    began: float = math.inf
 
 
 class Usage(NamedTuple):
@@ -173,7 +176,7 @@ def process_table() -> Iterator[TableEntry]:
     if _has_proc():
         for pid in _pids():
             if (fields := _stat(pid)) and fields[0] != _ZOMBIE:
-                yield TableEntry(pid, int(fields[1]), int(fields[3]))
+                yield TableEntry(pid, int(fields[1]), int(fields[3]), int(fields[19]))
         return
     for pid, parent, state in _rows_by_psutil():
         if not state.upper().startswith(_ZOMBIE):
@@ -184,6 +187,12 @@ def process_table() -> Iterator[TableEntry]:
 def shows_variables() -> bool:
     """Whether `has_variable` sees all of this user's processes. macOS hides its own programs'."""
     return _has_proc()
+
+
+def own_start() -> float:
+    """Return the `TableEntry.began` of this process; 0 if that is unknown."""
+    fields = _stat(os.getpid()) if _has_proc() else ()
+    return int(fields[19]) if fields else 0
 
 
 def has_variable(pid: int, variable: str) -> bool:

@@ -15,7 +15,7 @@ from typing import IO, Final
 
 from mesh.core.sessions import Process
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
-from mesh.observe.processes import identity, shows_variables
+from mesh.observe.processes import identity, own_start, shows_variables
 from mesh.worker.protocols import Stream
 
 #: Variables that would point git at another repository, as they do inside a hook.
@@ -70,7 +70,7 @@ class SupervisedProcess:
             start_new_session=not keeps_terminal,
         )
         self.leader: Process = identity(self._process.pid)
-        self._tree = ProcessTree.of_worker(marker, self.leader)
+        self._tree = ProcessTree.of_worker(marker, self.leader)._replace(since=own_start())
         self._remember_at_s = time.monotonic()
         self._on_output = on_output
         self._selector = selectors.DefaultSelector()

@@ -26,12 +26,12 @@ def test_identity_does_not_depend_on_the_time_zone(monkeypatch: pytest.MonkeyPat
     process = processes.identity(os.getpid())
     monkeypatch.setenv("TZ", "EST5")
     assert processes.is_running(process)
-    assert own_entry() == (os.getpid(), os.getppid(), os.getsid(0))
+    assert own_entry()[:3] == (os.getpid(), os.getppid(), os.getsid(0))
 
 
 def test_psutil_provides_identity_environment_and_usage() -> None:
     assert processes.is_running(processes.identity(os.getpid()))
-    assert own_entry() == (os.getpid(), os.getppid(), os.getsid(0))
+    assert own_entry()[:3] == (os.getpid(), os.getppid(), os.getsid(0))
     name, value = next(iter(import_module("psutil").Process().environ().items()))
     assert processes.has_variable(os.getpid(), f"{name}={value}")
     assert not processes.has_variable(os.getpid(), f"{name}={value}x")
