@@ -103,7 +103,7 @@ def test_an_unsound_step_fails_before_it_pays_twice(shop):  # noqa: C901 - a han
         async def branch(item):
             await pay(item)
 
-        await asyncio.gather(branch("a"), branch("b"))
+        await asyncio.gather(branch("a"), branch("a"))
 
     @app.handler
     async def changing_argument(task: mesh.Task) -> None:
@@ -137,3 +137,19 @@ def test_an_unsound_step_fails_before_it_pays_twice(shop):  # noqa: C901 - a han
 
     assert calls.pop("a", 0) <= 1
     assert calls == {"c": 1, "f": 1, "g": 1}
+
+
+def test_a_replay_repeats_no_note_of_progress(shop):
+    @shop.app.handler
+    def sync(task: mesh.BlockingTask, pages: int) -> None:
+        task.progress(0, "begun")
+        for number in range(1, pages + 1):
+            task.step(f"page {number}", int)
+            task.progress(10 * number, f"page {number}")
+            task.sleep(20)
+        task.progress(100, "ended")
+
+    shop.serve()
+    sync.result(shop.m, task := sync.submit(shop.m, 3), 120)
+    notes = [it["text"] for it in shop.m.show(task).fields["comments"]]
+    assert notes == ["begun", "page 1", "page 2", "page 3", "ended"]

@@ -9,8 +9,11 @@ from contextvars import ContextVar
 from typing import Any, Final, TypedDict
 
 from mesh.api.sdk.context_managers import contextmanager
+from mesh.api.sdk.handler_context import HANDLING
+from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.spans import NO_SPAN, RunSpan
+from mesh.api.sdk.termination import is_exit_by_signal
 from mesh.runs.attempt import Attempt
 from mesh.runs.ends import EndCause, outcome_of
 from mesh.storage.worker_status import STEP_CHARACTERS_MAX, RunningStep
@@ -92,7 +95,11 @@ class Observer:
         IN_STEP.set(self)
         try:
             with span, scope.entered():
-                yield
+                try:
+                    yield
+                except SystemExit as error:
+                    _raise_in_side_branch(scope, error)
+                    raise
         finally:
             self._computing.pop(scope, None)
             IN_STEP.set(outer)
@@ -120,3 +127,11 @@ class Observer:
             "mesh_swarm": self._swarm,
             "mesh_worker": self._view["claim"].get("name"),
         }
+
+
+def _raise_in_side_branch(scope: Scope, error: SystemExit) -> None:
+    """Turn a step's exit into an error, if it would end asyncio's loop past the handler."""
+    handling = HANDLING.get()
+    is_in_side_branch = handling is not None and handling.owner is not task_or_thread()
+    if is_in_side_branch and not is_exit_by_signal(error):
+        raise RuntimeError(f"step {scope.name!r} raised {error!r}") from error

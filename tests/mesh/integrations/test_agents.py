@@ -236,7 +236,8 @@ def test_an_agent_runs_twice_in_one_handler(framework, desk, entry):
     assert len(set(desk.questions)) == 2 and desk.refunds == desk.questions
 
 
-def test_parallel_runs_each_need_a_step(framework, desk):
+@pytest.mark.parametrize("is_bare", [False, True])
+def test_parallel_runs_are_kept_apart_by_their_prompts_or_steps(framework, desk, is_bare):
     agent = framework(*desk.async_tools())
     prompts = {order: plan([call("look_up", order=order)], [refund_of(order)]) for order in (1, 2)}
 
@@ -247,11 +248,15 @@ def test_parallel_runs_each_need_a_step(framework, desk):
         steps = (task.step(f"order {order}", agent.run, it) for order, it in prompts.items())
         return await asyncio.gather(*steps)
 
-    answers = desk.finish(in_steps)
+    answers = desk.finish(bare if is_bare and desk.replay else in_steps)
     assert [results(it)[0] for it in answers] == ["order 1 is paid", "order 2 is paid"]
     assert (desk.model.paid, sorted(desk.refunds)) == (6, sorted(desk.questions))
+
+    async def with_one_prompt(task):
+        return await asyncio.gather(agent.run(prompts[1]), agent.run(prompts[1]))
+
     desk.task = None
-    assert "parallel branches" in desk.failure(bare)
+    assert "parallel branches" in desk.failure(with_one_prompt)
 
 
 def test_a_run_for_another_prompt_gets_no_stored_run_in_silence(framework, desk):

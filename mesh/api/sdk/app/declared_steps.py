@@ -106,8 +106,8 @@ def step(
     Args:
         function: The function, if the decorator is used without options.
         name: The step's name; by default the function's. It may include the function's parameters,
-            as in `"pay {order.id}"`. If parallel branches call the function, the name must differ
-            between them.
+            as in `"pay {order.id}"`. If parallel branches call the function, their arguments or
+            their names must differ.
         timeout: Limits each try of an async function, which then raises TimeoutError.
         retries: How often a try is repeated within the run, before its error reaches the handler.
         retry_delay: The first pause between tries. It doubles, up to a minute.

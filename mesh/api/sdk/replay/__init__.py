@@ -11,6 +11,7 @@ Matching a call:
 - `line` holds what earlier runs have stored, and what this run adds.
 - `digests` tells whether two calls are for the same thing, and `contents` does so for large values.
 - `branches` tells whether two concurrent calls could swap places.
+- `matching` numbers the calls of parallel branches by their arguments.
 - `checks` decides what happens if calls could get each other's results.
 - `coverage` decides what happens if a run departs from the stored steps.
 

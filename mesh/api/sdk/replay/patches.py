@@ -2,9 +2,10 @@
 The answers of `task.patched`: whether a task takes the path of the new code.
 
 A task that is already past the call must stay on its old path. The task is past the call if its
-line has a record that this run has not reached yet when it makes the call. The first answer for a
-name is stored with the next record, and holds for the whole part. Only a rollback changes it, from
-true to false: `mesh.worknode.patches` finds the steps that code without the call has stored since.
+line has a record that this run has not reached yet when it makes the call. It may also be past the
+call if an earlier run has ended without a word, as by a crash, since a step is stored only at its
+end. The first answer for a name holds for the whole part. Only a rollback changes it, from true to
+false: `mesh.worknode.patches` finds the steps that code without the call has stored since.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class Patches:
         #: By the name that the handler has passed.
         self.answers: dict[str, bool] = {}
         self._unstored: list[Record] = []
+        self._has_new_true = False
 
     def decide(self, name: str, line: Line, called: Collection[str]) -> bool:
         """Return the answer for *name*. *called* has the keys of the calls that came before."""
@@ -32,7 +34,9 @@ class Patches:
         key = step_keys.patch_key(name)
         stored = line.patches.get(key)
         if stored is None:
-            answer = _are_reached(line.records_of_calls(), line, called)
+            may_be_past = line.may_lack_a_call and not line.has_new_result
+            answer = not may_be_past and _are_reached(line.records_of_calls(), line, called)
+            self._has_new_true |= answer
         else:
             answer = stored and _are_reached(line.bypassing.get(key, ()), line, called)
         if answer or stored is not False:
@@ -44,7 +48,12 @@ class Patches:
         """Return the notes to store before the run's next record."""
         notes = self._unstored
         self._unstored = []
+        self._has_new_true = False
         return notes
+
+    def take_if_new(self) -> list[Record]:
+        """Return the notes to store before a step begins, or a crash in it would switch paths."""
+        return self.take_notes() if self._has_new_true else []
 
 
 def _are_reached(records: Iterable[str], line: Line, called: Collection[str]) -> bool:

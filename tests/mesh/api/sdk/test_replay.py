@@ -170,10 +170,10 @@ def test_branches_that_are_alive_together_may_not_share_a_name(
         async def second():
             await first_has_ended.wait()
             with suppress(Exception):
-                await task.step("refund", provider.pay, "B")
+                await task.step("refund", lambda: provider.pay("B"))
 
         async def first():
-            await task.step("refund", provider.pay, "A")
+            await task.step("refund", lambda: provider.pay("A"))
             first_has_ended.set()
 
         first_has_ended = anyio.Event()

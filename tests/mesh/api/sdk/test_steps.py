@@ -418,7 +418,7 @@ def test_a_run_that_only_resumes_does_not_clear_a_broken_worker(m, jobs, caplog)
 def test_parallel_branches_cannot_get_each_others_results(m, task, first):
     async def one(task, name, seconds):
         await task.step(first.format(name), asyncio.sleep, seconds)
-        return await task.step("summarize", str, name)
+        return await task.step("summarize", lambda: name)
 
     async def handler(task):
         await task.step("plan", int)
