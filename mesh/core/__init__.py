@@ -43,6 +43,7 @@ Texts that several layers print or recognize:
 - `status_texts` and `tunnel_problems`: the problems of a node, and of its relays and SSH hosts.
 - `local_network`: the permission for the local network, which macOS may refuse without a word.
 - `durations`: spans of time.
+- `fair_places`: a limit of which no tenant can take all.
 - `visible_text`: users' text without the controls that steer a terminal or reorder a line.
 
 `progress` reports how far a long pass over the log is, and `timing` counts calls and their

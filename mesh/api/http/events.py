@@ -10,6 +10,7 @@ Source: HTML Standard, "Server-sent events", html.spec.whatwg.org/multipage/serv
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from typing import Any, Final
 
 import trio
@@ -101,7 +102,8 @@ def event_stream(
     """Respond with the events *first*, and then with what the operation *name* streams."""
     operation = operation_of(name)
     arguments = authorized_arguments(request, operation, args)
-    with calls.slot(operation):
+    reader_place = calls.reader_place(arguments) if operation.is_reader else nullcontext()
+    with calls.slot(operation), reader_place:
         pass  # So that hitting a limit also gets an error status.
     send, receive = trio.open_memory_channel[bytes](0)
 
