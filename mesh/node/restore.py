@@ -38,7 +38,7 @@ from mesh.node.backup import (
 )
 from mesh.node.repair import repair_home
 from mesh.node.swap import remove
-from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
+from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED, META_UNNOTED_LOSS
 from mesh.storage import Home, HomeExists, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore, BlobWriter
 from mesh.storage.fsync import full_fsync, sync_folder
@@ -225,6 +225,8 @@ def _prepare_home(
         error.hint = error.hint or _DAMAGED_HINT
         raise
     with SqliteStore(staging.database_path) as store:
+        # A clock that is behind must not make the backup's tasks look newer than the loss.
+        store.commit([PutMeta(META_UNNOTED_LOSS, b"%d" % max(wall_ms, backup_ms + 1))])
         return key, store.last_n(), backup_ms, must_wait
 
 

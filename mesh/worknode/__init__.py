@@ -58,6 +58,8 @@ Claims and runs:
 - `inputs` and `batches`: a task's input, and the `m.map` to which the task belongs.
 - `steps`: stored steps, and the line that a run continues.
 - `once` and `host_lists`: when a step that runs at most once may be called, and who decides that.
+- `counterparts` and `lost_tickets`: whose tickets such a step also reads, and when their absence
+  proves nothing.
 - `mailbox` and `suspension`: the messages of `m.send`, and what a task's handler waits for.
 - `parts` and `part_mailboxes`: the subtasks in which a task goes on after `task.restart`, and their
   messages.

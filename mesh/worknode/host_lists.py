@@ -15,16 +15,18 @@ The rules are the pure functions at the end. `mesh.features.policy.host_lists` p
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_PLAIN
 from crdt.cells import LOG, CellKey
+from crdt.hlc import milliseconds
 from mesh.core.inputs import Quorum
 from mesh.core.writes import Append
 from mesh.worknode.hosts import Host, Hosts
 from mesh.worknode.reading import Readable, log
+from mesh.worknode.store import Store
 
 #: On a swarm: each list that it was given. Every replica requires ADMIN in this namespace.
 LISTS: Final[CellKey] = (NS_CONFIG, "_host_lists", LOG)
@@ -61,6 +63,19 @@ def lists_on(replica: Readable, swarm: WorknodeId) -> list[HostList]:
             settlers = [signer for _, signer, named in settlements if named == at]
             found.append(HostList(at, hosts, is_settled=bool(hosts.among(settlers))))
     return found
+
+
+def was_settled_before(replica: Readable, swarm: WorknodeId, at_ms: int) -> bool:
+    """Whether a swarm's own hosts had its tickets by then."""
+    return any(milliseconds(hlc) < at_ms for hlc, _, _ in log(replica, swarm, *SETTLED[:2]))
+
+
+def origins(store: Store, item: WorknodeId) -> Iterator[WorknodeId]:
+    """Yield *item*, the parent with which it was created, and so on."""
+    yield item
+    while (origin := store.origins.get(item)) is not None:
+        item = origin.parent
+        yield item
 
 
 def founders_list(founder: NodeKey) -> HostList:
@@ -116,6 +131,16 @@ def barriers_to_settle(lists: Sequence[HostList], gone: Collection[bytes]) -> li
     last = lists[0].hosts
     earlier = [Hosts(tuple(it.hosts.besides(gone))) for it in lists[1:]]
     return [[last, *(hosts for hosts in earlier if hosts.all)], [last]]
+
+
+def may_lose_tickets(lists: Sequence[HostList], gone: Collection[bytes]) -> bool:
+    """Whether the `barriers_to_settle` may miss all the hosts that have stored a ticket."""
+    for earlier in lists[1:]:
+        left = Hosts(tuple(earlier.hosts.besides(gone)))
+        asked = left.majority if left.all else 0
+        if earlier.hosts.majority + asked <= len(earlier.hosts.all):
+            return True
+    return False
 
 
 def may_settle(

@@ -139,6 +139,14 @@ def serve_async(shop, handler, backend="asyncio", **options):
     shop.cluster.start("p", program if backend == "asyncio" else lambda _: trio.run(under_trio))
 
 
+def serve_app(shop, app, **options):
+    async def program(m):
+        await app.serve(m, **options)
+
+    shop.cluster.start("p", program)
+    shop.sleep(1)
+
+
 def may_call(m, task, name="pay"):
     """Ask the node as the SDK does, but without a claim, which would hide most rivals."""
     request = {"node": task, "attempt": 1, "name": name, "ticket": os.urandom(8).hex()}

@@ -8,7 +8,7 @@ import pytest
 
 import mesh
 from mesh.swarm import barriers
-from tests.once.shop import Bank, open_shop
+from tests.once.shop import SWARM, Bank, open_shop
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -40,8 +40,8 @@ def test_in_a_split_only_the_majority_pays_and_the_other_side_names_the_hosts():
     bank = Bank()
     with open_shop("pqr", "pqr") as shop:
         task, stages, reasons = on_both_sides(shop, bank.handler)
-        assert stages == {"p": "running", "q": "done"}
-        assert "step 'pay', which runs at most once" in reasons["p"]
+        assert stages == {"p": "ready", "q": "done"}
+        assert "waits at a `once` step" in reasons["p"]
         assert "a majority of the hosts p, q, r; it has no link to q, r" in reasons["p"]
         assert shop.result(task, "p") == shop.result(task, "q") == bank.receipt()
         verdict = shop.cluster.verdict()
@@ -54,7 +54,7 @@ def test_without_a_list_the_founder_decides(caplog):
     bank = Bank()
     with open_shop("pqr") as shop:
         _, stages, reasons = on_both_sides(shop, bank.handler)
-    assert stages == {"p": "done", "q": "running"}
+    assert stages == {"p": "done", "q": "ready"}
     assert "for the founder, p; it has no link to p" in reasons["q"]
     assert caplog.text.count("which runs at most once, for the founder, p") == 1
     assert bank.count() == 1
@@ -86,7 +86,7 @@ def test_parallel_steps_that_wait_write_nothing_more_and_hold_back_no_question()
         raise AssertionError("no majority has granted this")
 
     async def confirm_later(task):
-        await asyncio.sleep(100)
+        await asyncio.sleep(13)
         await task.confirm("Go on?")
 
     async def handler(task):
@@ -96,9 +96,9 @@ def test_parallel_steps_that_wait_write_nothing_more_and_hold_back_no_question()
         shop.cluster.kill("q")
         task = shop.order()
         shop.serve(handler)
-        shop.sleep(20)
+        shop.sleep(2)
         before = shop.ask("history", node=task)
-        shop.sleep(60)
+        shop.sleep(9)
         assert shop.ask("history", node=task) == before
         assert shop.question()["text"] == "Go on?"
 
@@ -308,5 +308,8 @@ def test_hosts_that_are_lost_are_forgotten_and_replaced():
         for node in "qr":
             shop.ask("forget", peer=node, everywhere=True)
         shop.name_hosts("p")
+        shop.sleep(10)
+        assert not bank.entered
+        shop.ask("resume", node=SWARM, once=True)
         shop.result(task)
     assert bank.count() == 1

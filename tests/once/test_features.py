@@ -9,7 +9,7 @@ import mesh
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.text import id_bytes
 from tests.manual import page
-from tests.once.shop import SWARM, Bank, Declined, open_shop
+from tests.once.shop import SWARM, Bank, Declined, open_shop, serve_app
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -155,14 +155,6 @@ def test_tickets_outlast_eviction_and_a_restart_of_the_node(shop):
         shop.cluster.kill("p")
         shop.cluster.restart("p")
     assert bank.count() == 1
-
-
-def serve_app(shop, app, **options):
-    async def program(m):
-        await app.serve(m, **options)
-
-    shop.cluster.start("p", program)
-    shop.sleep(1)
 
 
 def test_on_failure_waits_for_the_person_and_refunds_once(shop):

@@ -3,6 +3,7 @@
 import itertools
 import subprocess
 import sys
+from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 from functools import partial
@@ -47,8 +48,9 @@ def payment(ledger, name):
 
 
 @pytest.mark.parametrize("is_built", [False, True])
-def test_a_name_with_an_object_waits_for_a_person_before_any_call(shop, is_built):
+def test_a_name_with_an_object_waits_for_a_person_if_work_is_at_stake(shop, is_built):
     def handler(task):
+        task.step("pack", int)
         order = Order(task.input)
         pay = payment(ledger, next(names))
         try:
@@ -68,6 +70,35 @@ def test_a_name_with_an_object_waits_for_a_person_before_any_call(shop, is_built
     assert [order.id for order in ledger] == ["A"]
 
 
+@pytest.mark.parametrize(("has_hook", "stage"), [(False, "failed"), (True, "needs_answer")])
+def test_a_name_with_an_object_fails_a_task_that_has_nothing_to_lose(shop, has_hook, stage):
+    ledger = []
+    app = mesh.App("Sales")
+
+    @app.handler
+    def sell(task: mesh.BlockingTask, order: str) -> None:
+        with suppress(Exception):
+            payment(ledger, "pay {order}")(Order(order))
+
+    if has_hook:
+        sell.on_failure(lambda task, order, failure: ledger.append("refund"))
+    shop.cluster.start("p", app.serve)
+    shop.await_stage(shop.on("p", lambda m: sell.submit(m, "A")), stage)
+    assert ledger == []
+
+
+def test_one_key_makes_one_task_whether_it_comes_alone_or_among_many(shop):
+    refund = mesh.Handler[str, str](mesh.App("Sales"), "refund")
+    with shop.cluster.connect("p") as m:
+        alone = refund.submit(m, "A", key="May")
+        first, second, other = refund.submit_many(m, ["A", "A", "B"], key="May")
+        assert first == alone and len({first, second, other}) == 3
+
+        many = refund.submit_many(m, ["A", "B"], key="June")
+        assert refund.submit(m, "B", key="June") == many[1]
+        assert refund.submit(m, "C", key="June") not in many
+
+
 def test_values_with_a_stable_text_are_accepted(shop):
     ledger = []
     values = [17, "at 0x1f", None, Decimal("1.50"), date(2027, 1, 5), ("A", 1)]
@@ -84,7 +115,9 @@ def test_a_second_account_is_not_skipped_in_silence(shop, word, paid):
     ledger = []
     shop.serve(lambda task: [task.step(f"tool {name}", tool, name) for name in ("al", "bo")])
     task = shop.order()
-    assert "another function or object" in shop.answer(word)
+    asked = shop.answer(word)
+    assert 'self=Account(id="al")' in asked
+    assert 'another function or object: pay(self=Account(id="bo"), order="A")' in asked
     assert (shop.result(task)[-1], ledger) == (f"receipt of {paid[-1]}", paid)
 
 

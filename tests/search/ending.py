@@ -101,6 +101,8 @@ def _help(world: World, task: Any, redrives: Counter[str]) -> None:
         code = (shown["wait"] or {}).get("code")
         if code == "whole_budget":
             world.act("resume", FOUNDER, key, task["id"])
+        elif code == "tickets_lost":
+            world.founder.ask("resume", node=SWARM, once=True)
         elif code == "receiving" and not shown.get("unread_count"):
             world.act("send", FOUNDER, key, task["id"])
 

@@ -6,10 +6,12 @@ A question begins with what the person must do, since lists and notices show onl
 
 from __future__ import annotations
 
+import inspect
 import json
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
+from uuid import UUID
 
 from mesh.api.sdk.errors import Halted, Stopped
 from mesh.api.sdk.values import json_text
@@ -23,14 +25,32 @@ _CHARACTERS_MAX: Final = 600
 _SECRET_NAME: Final = re.compile(
     r"api_?key|authorization|credential|passphrase|passw(?:or)?d|secret|token(?!s)", re.IGNORECASE
 )
+_NAMING_FIELD: Final = re.compile(r"id|name|owner|(?:[a-z]+_)*(?:account|customer|order|user)_id")
 _HIDDEN: Final = "***"
 _Mask = Callable[[str], str]
 
 
-def call_text(function: str, arguments: Mapping[str, Any], mask: _Mask) -> str:
+def call_text(function: str, receiver: object, arguments: Mapping[str, Any], mask: _Mask) -> str:
     """Return a call such as `pay(order="A-17", amount=30)`, without the secrets that are known."""
-    shown = (f"{name}={_argument_text(name, value, mask)}" for name, value in arguments.items())
+    shown = [f"{name}={_argument_text(name, value, mask)}" for name, value in arguments.items()]
+    if receiver is not None and not inspect.ismodule(receiver):
+        shown.insert(0, f"self={_receiver_text(receiver, mask)}")
     return _shortened(f"{function}({', '.join(shown)})", _CHARACTERS_MAX)
+
+
+def _receiver_text(receiver: object, mask: _Mask) -> str:
+    """Show only what names the object, which is often a client with an API key."""
+    if isinstance(receiver, type):
+        return receiver.__name__
+    fields = getattr(receiver, "__dict__", None) or {
+        name: getattr(receiver, name, None) for name in getattr(receiver, "__slots__", ())
+    }
+    shown = (
+        f"{name}={_argument_text(name, value, mask)}"
+        for name, value in fields.items()
+        if _NAMING_FIELD.fullmatch(name) and isinstance(value, str | int | UUID)
+    )
+    return _shortened(f"{type(receiver).__name__}({', '.join(shown)})", _ARGUMENT_CHARACTERS_MAX)
 
 
 def _argument_text(name: str, value: object, mask: _Mask) -> str:
@@ -68,7 +88,10 @@ def error_text(error: BaseException, mask: _Mask) -> str:
 def _earlier_call(begun: Mapping[str, Any]) -> str:
     if not begun["by"]:
         return "A machine whose entries are revoked may have called it"
-    return f"Machine {begun['by']} called {begun['call']} at {begun['at']}"
+    text = f"Machine {begun['by']} called {begun['call']} at {begun['at']}"
+    if "counterpart" in begun:
+        text += f" in task {begun['counterpart'][:8]}, which another start made for the same work"
+    return text
 
 
 def about_unknown_outcome(name: str, begun: Mapping[str, Any]) -> str:

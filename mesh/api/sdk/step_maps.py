@@ -14,14 +14,14 @@ import anyio
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Fail, TaskFailed
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, result_details, short_digest
+from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, result_details
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.steps import Steps
 from mesh.api.sdk.typed.details import details_in, details_text
 from mesh.core.errors import MeshError, Pruned, UsageError
-from mesh.core.step_keys import CHILD_KEY
+from mesh.core.step_keys import CHILD_KEY, short_digest
 
 _Typed: TypeAlias = Callable[[Any, str], Any]
 #: A stored map's details have those of each result under this key.

@@ -9,8 +9,9 @@ from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
-from mesh.worknode.made_tasks import note_writes
+from mesh.worknode.made_tasks import FIRST_ERA, note_writes, submission_writes
 from mesh.worknode.names import ancestors_of
+from mesh.worknode.steps import continued_line, fresh_start_hlc
 from mesh.worknode.text import id_bytes
 
 
@@ -43,4 +44,14 @@ async def note_made(
     if record is not None and (writes := note_writes(record, task, outside, era)):
         # An agent that may not write to its task can still create items.
         with suppress(Denied) if era is None else nullcontext():
+            await context.submit(writes)
+
+
+async def note_submitted(context: Context, task: WorknodeId, items: list[WorknodeId]) -> None:
+    """Like `note_made`, for the tasks that a fresh start of *task* would submit again."""
+    replica = context.node.replica
+    is_afresh = fresh_start_hlc(replica.store, task) != 0
+    era = continued_line(replica, task, ()).era_of_children if is_afresh else FIRST_ERA
+    if writes := submission_writes(replica.store.worknodes[task], task, items, era):
+        with suppress(Denied):
             await context.submit(writes)

@@ -884,7 +884,15 @@ REVIEW: Final = Family(
         Operation(
             "resume",
             "mesh.features.tasks.managing.pause:resume",
-            (_ITEM,),
+            (
+                _ITEM,
+                Argument(
+                    "once",
+                    "flag",
+                    default=False,
+                    help="Instead, let the `once` steps go on that wait since a host was lost.",
+                ),
+            ),
             effect="write",
             help="Offer the tasks of a paused subtree to agents again.",
             answer="the item",

@@ -62,6 +62,8 @@ META_SET_ASIDE: Final = "kept"
 META_FORMER_KEYS: Final = "former"
 #: When the home was restored from a backup, in wall-clock ms as decimal digits.
 META_RESTORED: Final = "restored"
+#: Likewise, until the log says that call tickets may have been lost then.
+META_UNNOTED_LOSS: Final = "unnoted_loss"
 #: Previous keys remembered; each takes a manual command. Beyond this, the home waits in vain for
 #: its oldest keys.
 FORMER_KEYS_MAX: Final = 64
@@ -86,6 +88,10 @@ def member_name(author: NodeKey, label: str) -> str:
     return f"{label} ({key})" if label else key
 
 
+def _time_ms(stored: bytes | None) -> int:
+    return int(stored) if stored and stored.isdigit() else 0
+
+
 @define
 class Recovery:
     """
@@ -105,6 +111,8 @@ class Recovery:
     original: OriginalWatch | None = None
     #: When the home was restored, if this process has taken part in its recovery; otherwise 0.
     restored_ms: int = 0
+    #: See `META_UNNOTED_LOSS`; 0 if there is none.
+    unnoted_loss_ms: int = 0
     #: The heads of this node's two logs that each peer has reported since start-up.
     reported_heads: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
     #: Records that are not persisted yet.
@@ -116,13 +124,18 @@ class Recovery:
         set_aside = read_set_aside(reader, META_SET_ASIDE)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
-        restored = reader.meta(META_RESTORED)
-        restored_ms = int(restored) if restored and restored.isdigit() else 0
+        restored_ms = _time_ms(reader.meta(META_RESTORED))
         original = OriginalWatch.since(restored_ms) if restored_ms else None
         mode = reader.meta(META_RECOVER) or b""
         return cls(
-            entry_store, author, mode, set_aside, former, has_no_peers, original, restored_ms
-        )
+            entry_store, author, mode, set_aside, former, has_no_peers, original, restored_ms,
+            _time_ms(reader.meta(META_UNNOTED_LOSS)),
+        )  # fmt: skip
+
+    def note_loss(self) -> None:
+        """Record that the log now says what this home may have lost."""
+        self.unnoted_loss_ms = 0
+        self.unsaved.append(PutMeta(META_UNNOTED_LOSS, b""))
 
     @property
     def is_active(self) -> bool:

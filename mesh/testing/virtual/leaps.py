@@ -54,7 +54,7 @@ _LASTING: Final = frozenset(
         *(WaitReason.SWARM_FULL, WaitReason.LOCKED, WaitReason.OVERLAP, WaitReason.TURN),
         *(WaitReason.DELIVERED, WaitReason.OWN_DELIVERY, WaitReason.NEEDS_ANSWER),
         *(WaitReason.PAUSED, WaitReason.CYCLE, WaitReason.PRUNED, WaitReason.CONFLICTING_EDITS),
-        WaitReason.FILE_AWAY,
+        *(WaitReason.FILE_AWAY, WaitReason.ONCE),
     }
 )
 

@@ -178,8 +178,7 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
         try:
             step_name = namer.name_of(args, kwargs)
         except Mistake as error:
-            # An earlier run may have paid, so the handler must not go on in another way.
-            task._steps.checks.refuse(error)  # noqa: SLF001 - hidden only from programs
+            task._steps.refuse_name(error)  # noqa: SLF001 - hidden only from programs
         return task.step(step_name, partial(body, *args, **kwargs), returns=converter())
 
     BODIES[call] = body

@@ -90,6 +90,7 @@ class _HandlerCall:
 
     def _arguments(self, task: ClaimedTask) -> list[Any]:
         task._pack_input = self._next_input  # noqa: SLF001 - hidden only from programs
+        task._run.has_on_failure = self._handler.hook is not None  # noqa: SLF001 - likewise
         if not self._takes_input:
             return [task]
         return [task, _input(task.input, task._input_details, self._handler)]  # noqa: SLF001 - likewise

@@ -36,6 +36,7 @@ from mesh.api.sdk.values import Packed, tenant_and_lock
 from mesh.api.sdk.verbs import absolute_paths
 from mesh.api.sdk.work import ClaimedTask
 from mesh.core.errors import Conflict, NotFound, UsageError
+from mesh.core.step_keys import SUBMITTED_KEY
 
 if TYPE_CHECKING:
     from mesh.api.sdk.app.handlers import Handler
@@ -135,7 +136,7 @@ class Submission:
         key_of = self._given_keys(is_single=is_single)
 
         async def create(session: Session, place: str | None = None) -> str | list[str]:
-            keys = key_of or (None if place is None else keys_by_value(f"submit:{place}"))
+            keys = key_of or (None if place is None else keys_by_value(SUBMITTED_KEY + place))
             ids = await self._create(session, inputs, keys)
             return ids[0] if is_single else ids
 
@@ -232,7 +233,7 @@ class Submission:
             batch = Batch(
                 state.waits, state.link, plain, under, self._key, options=self._arguments,
                 name=self._handler.name, details=[it.details for it in inputs],
-                key_of=key_of or keys_by_value(f"submit:{os.urandom(12).hex()}"),
+                key_of=key_of or keys_by_value(SUBMITTED_KEY + os.urandom(12).hex()),
             )  # fmt: skip
             ended = sorted([it async for it in Map(batch, plain)], key=lambda it: it.index)
             results = [it.result_or_error() if return_exceptions else it.result for it in ended]

@@ -25,6 +25,7 @@ Particular rules:
 - `tenant_rests` says for how long workers pass over a tenant that is at its budget or rate.
 - `hiccups` decides which tasks a loop leaves alone while its node's hub is away.
 - `parked_claims` holds back a task whose claim is parked, because two clocks differ.
+- `once_waits` holds back a task whose `once` step would wait on this node.
 - `stacking` decides whether a task may start on prerequisites that have not landed.
 - `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
   each region's nodes, agents and tasks.

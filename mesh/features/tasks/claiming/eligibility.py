@@ -33,6 +33,7 @@ from mesh.features.query.listing import filter_of
 from mesh.features.tasks.claiming.delegation import grant_lasts
 from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_back
+from mesh.features.tasks.claiming.once_waits import once_obstacle
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates, unwritten_claims
 from mesh.features.tasks.claiming.refusals import RefusalIndex, Refusals
@@ -341,6 +342,7 @@ class Eligibility:
             or self._apart(task_id)
             or (None if self.task_filter.includes_later else file_obstacle(self.context, task_id))
             or (None if self.task_filter.includes_later else parked_obstacle(self.context, task_id))
+            or (None if self.task_filter.includes_later else once_obstacle(self.context, task_id))
             or (self._rates.obstacle(task_id) if self._rates else None)
             or (WAITS if holds_back(node, self._hiccup, task_id) else None)
         )

@@ -26,6 +26,7 @@ from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
+from mesh.features.tasks.claiming.once_waits import once_obstacle
 from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates
@@ -215,6 +216,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
                 is_later = (
                     rates.obstacle(task_id)
                     or parked_obstacle(context, task_id)
+                    or once_obstacle(context, task_id)
                     or away.reserved(backlog, task_id)
                     or file_obstacle(context, task_id)
                 )

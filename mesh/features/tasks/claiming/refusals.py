@@ -32,6 +32,7 @@ _PASSING: Final = frozenset(
         WaitReason.OWN_DELIVERY,
         WaitReason.RATE,
         WaitReason.CLOCK,
+        WaitReason.ONCE,
     }
 )
 

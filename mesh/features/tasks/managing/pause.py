@@ -14,6 +14,8 @@ from mesh.features.tasks.managing.brake import Braking, braking
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode import stops
+from mesh.worknode.host_lists import origins
+from mesh.worknode.lost_tickets import lost_ms, resumption_write
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.parts import current_part
 from mesh.worknode.resolve import resolve
@@ -57,6 +59,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     replica = context.node.replica
     target = resolve(replica, args["node"])
     backlog = context.node.tasks
+    if args["once"]:
+        await _resume_once_steps(context, target)
+        return context.response(target)
     is_person = speaks_for_person(context, target)
     own = [type(stop) for stop in backlog.stops(target)]
     lifted = [kind for kind in own if stops.RULES[kind].lifted_by == "resume"]
@@ -77,6 +82,18 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         await context.submit(writes)
     _warn_if_still_paused(context, target)
     return context.response(target)
+
+
+async def _resume_once_steps(context: Context, target: WorknodeId) -> None:
+    if not speaks_for_person(context, target):
+        raise Denied(
+            "an agent that works on a task cannot use --once, which may let calls run again",
+            hint="leave that to a person",
+        )
+    store = context.node.replica.store
+    # The clock that has dated a loss may be ahead of this one.
+    losses_ms = (lost_ms(store, item) for item in origins(store, target))
+    await context.submit([resumption_write(target, max(context.node.now().wall_ms, *losses_ms))])
 
 
 def _warn_if_still_paused(context: Context, target: WorknodeId) -> None:

@@ -22,6 +22,7 @@ from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.batches import batches
+from mesh.features.tasks.batches.child_links import warn_of_calls
 from mesh.features.tasks.batches.mapped_tasks import failed_children
 from mesh.features.tasks.claiming.claims import release
 from mesh.features.tasks.managing import shortcuts
@@ -125,6 +126,8 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     if not args["fresh"] and args["from_step"] is None:
         unhandled = without_handled(context, tasks, root)
         tasks = [task_id for task_id in tasks if task_id in unhandled]
+    if args["fresh"]:
+        await warn_of_calls(context, tasks)
     if args["resume"] or args["from_step"] is not None:
         tasks = await rewind(context, tasks, args["from_step"])
     elif tasks == [root] and context.view(root)["status"] == CANCELLED:

@@ -15,6 +15,7 @@ Other ends:
 
 - `claim_outcomes` tells whether a claim is active or how it ended, and ends a claim whose result is
   unknown.
+- `fencing` lets a run below a majority of hosts end only once those have confirmed its claim.
 - `reruns` limits the further runs after new subtasks, an interruption or a crash.
 - `renewal` decides when a task that waits gets its retries and reruns back.
 - `returns` decides whether a lander's return uses an attempt, and lets tasks that conflicted on one

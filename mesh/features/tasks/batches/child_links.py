@@ -1,0 +1,57 @@
+"""What protects the `once` calls of a task's children, when the task makes those again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from capability.ids import WorknodeId
+from mesh.core.errors import Denied
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.worknode import once
+from mesh.worknode.counterparts import Counterparts, derived_tasks
+from mesh.worknode.lost_tickets import loss_for
+from mesh.worknode.made_tasks import link_write, linked_maker
+from mesh.worknode.parts import address_of
+
+
+async def link_children(context: Context, maker: WorknodeId, made: Iterable[WorknodeId]) -> None:
+    """
+    Write the links that counterparts and lost tickets need; usually none.
+
+    Call it in the `one_entry` block in which *maker* has *made* these tasks and noted them.
+    """
+    replica = context.node.replica
+    links = context.services.get(Counterparts).missing_links(replica, maker)
+    if replica.recovery.unnoted_loss_ms or loss_for(replica, address_of(replica.store, maker)):
+        links |= {task: maker for task in made if linked_maker(replica.store, task) is None}
+    slices = TimeSlices(context.node)
+    for child, its_maker in links.items():
+        # An earlier child may lie outside this caller's rights. The new ones still find it.
+        with suppress(Denied):
+            await context.submit([link_write(child, its_maker)])
+        await slices.next()
+
+
+async def warn_of_calls(context: Context, tasks: Iterable[WorknodeId]) -> None:
+    """Say about how many `once` calls a fresh start of *tasks* may ask."""
+    slices = TimeSlices(context.node)
+    count = 0
+    seen = set(tasks)
+    unread = list(seen)
+    while unread:
+        store = context.node.replica.store
+        task = unread.pop()
+        if (record := store.worknodes.get(task)) is not None:
+            count += len(once.live_tickets(record))
+            new = set(derived_tasks(store, task)) - seen
+            seen |= new
+            unread += new
+        await slices.next()
+    await context.node.settled()
+    if count:
+        context.warn(
+            f"`once` calls that have been made: {count:,}. A person is asked about each that the "
+            "fresh start reaches again; see: mesh questions"
+        )
