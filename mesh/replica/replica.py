@@ -7,7 +7,7 @@ frontier, the state hash, and the events with their cursors. It never blocks or 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Final
 
@@ -144,7 +144,7 @@ class Replica:
             stubs=read_stubs(reader.meta(META_STUBS)),
         )
 
-    def reload(self, changed: Iterable[WorknodeId], now: Now) -> None:
+    def reload(self, changed: Collection[WorknodeId], now: Now) -> None:
         """
         Go on with the pruned database that has just been swapped in, and report *changed* items.
 
@@ -161,7 +161,7 @@ class Replica:
             verifier=verifier,
         )
         new.clock.observe(old.clock.last)
-        new.store.reported, new.store.finder = old.store.reported, old.store.finder
+        new.store.succeed(old.store, changed)
         old.retire()
         new.moved.update(old.ledger.lanes(), new.ledger.lanes())
         # This is no start-up, so lost claims are released without waiting for the log to grow.

@@ -13,7 +13,7 @@ Source: Almeida, Shoker, Baquero, "Delta state replicated data types", JPDC 2018
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import filterfalse, repeat
 from typing import Final, Protocol, TypeAlias
@@ -131,6 +131,7 @@ class Store:
     inheritance: Inheritance = field(factory=Inheritance, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _rare_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    _lasting_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
@@ -244,6 +245,20 @@ class Store:
         """
         self._followers.append(set())
         return self._followers[-1]
+
+    def follow_across_prunings(self) -> set[WorknodeId]:
+        """Like `follow`, with a set that the store after a pruning goes on to feed."""
+        self._lasting_followers.append(self.follow())
+        return self._lasting_followers[-1]
+
+    def succeed(self, old: Store, changed: Collection[WorknodeId]) -> None:
+        """Take over from the store before a pruning, in which the *changed* items differed."""
+        self.reported = old.reported
+        self.finder = old.finder
+        self._lasting_followers = old._lasting_followers
+        self._followers += self._lasting_followers
+        for follower in self._lasting_followers:
+            follower.update(changed)
 
     def feeds(self, changed: set[WorknodeId]) -> bool:
         """

@@ -8,7 +8,8 @@ be written, the index is kept in memory instead.
 
 A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
 and rates move the items of their period from the history to the queue of changes (`covers`). A node
-that only works on tasks indexes the rest on demand.
+that only works on tasks indexes the rest on demand. After a redaction or a pruning they need none,
+since the runs are carried over.
 
 A task changes several times before it ends. So a busy node *holds* an open routine task: it writes
 only the task's runs, and its row once the task has ended, the node is calm, or a query reads the
@@ -26,7 +27,7 @@ from functools import partial
 from itertools import accumulate, chain, islice
 from math import inf
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -36,6 +37,7 @@ from crdt.hlc import milliseconds, pack
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
+from mesh.features.index import spent
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import (
     ANY_NAME,
@@ -95,6 +97,15 @@ _READS_ITEMS: Final = re.compile(r"\bitem\b")
 _Due = Sequence[tuple[int, WorknodeId]]
 
 
+class _Carried(NamedTuple):
+    """The runs of an index that is about to be replaced."""
+
+    table: bytes
+    #: The table has all runs after this time, except those of the *stale* items.
+    since_ms: float
+    stale: set[WorknodeId]
+
+
 class Index:
     """A node's SQLite search index, derived from its replica. The file is opened on first use."""
 
@@ -109,6 +120,7 @@ class Index:
         self._changed: set[WorknodeId] = set()
         self._overlaid: set[WorknodeId] = set()
         self._basis = b""
+        self._was_behind = False
         self._kinds: tuple[tuple[str, int], ...] = ()
         #: Fills the queue after opening. No checkpoint is written until it is exhausted.
         #: Each step yields the number of items or entries that it has read.
@@ -283,7 +295,7 @@ class Index:
             if since_ms < self._covered_ms:
                 self._covered_ms = since_ms
                 self._opening = chain(self._opening or (), self._promote_history(since_ms))
-            elif may_lag and self.may_lag and not self.is_cover_pending:
+            elif may_lag and self.may_lag and self._opening is None and not self.is_cover_pending:
                 return True
             # A search asks for each of its tasks, so only the first attempt may cost anything.
             if not self.is_cover_pending and self._open_quickly() and self._index_quickly():
@@ -567,27 +579,52 @@ class Index:
         """
         if self.is_open:
             return
+        carried = self._runs_to_carry()
         self._disconnect()
         replica = self.node.replica
-        if self._store is not replica.store:
-            self._store, self._changed = replica.store, replica.store.follow()
+        self._store = replica.store
+        if not replica.store.feeds(self._changed):
+            self._changed = replica.store.follow_across_prunings()
             replica.store.finder = self
         self._basis = global_digest(replica)
+        self._was_behind = replica.entry_store.is_behind
         self._checked_n = 0
         self._covered_seq = -1
         self._overlaid.clear()
         self.generation += 1
-        self._covered_ms = inf
         self._tables = Tables(open_index(self._home, schema()))
         stored = self.rows("SELECT data FROM checkpoint")
         with suppress(CodecError, LookupError, TypeError):  # It is missing or damaged.
             if (checkpoint := Checkpoint.decode(stored[0][0])).can_resume(replica):
                 self._kinds, self._opening = checkpoint.kinds, self._catch_up(checkpoint)
+                [(self._covered_ms,)] = self.rows("SELECT since_ms FROM carried") or [(inf,)]
                 return
         if stored:
             self._discard()
             self._tables = Tables(open_index(self._home, schema()))
         self._kinds, self._opening = kinds_of(replica), self._enqueue_all()
+        self._covered_ms = inf
+        if carried is not None:
+            self._covered_ms = carried.since_ms
+            self._opening = chain(self._restore_runs(carried), self._opening)
+
+    def _runs_to_carry(self) -> _Carried | None:
+        """Return the runs of the open index, if only a redaction or a pruning has outdated it."""
+        replica = self.node.replica
+        has_followed = replica.store.feeds(self._changed)
+        is_behind = self._was_behind or replica.entry_store.is_behind
+        if self._tables is None or self._opening is not None or is_behind or not has_followed:
+            return None
+        due = (node for (node,) in self.rows("SELECT id FROM due WHERE seq > 0"))
+        since_ms = self._covered_ms if self.has_history else -inf
+        return _Carried(spent.copy_of(self._tables.database), since_ms, {*due, *self._overlaid})
+
+    def _restore_runs(self, carried: _Carried) -> Iterator[int]:
+        tables = self._open_tables()
+        tables.begin()
+        tables.enqueue(sorted(carried.stale))
+        tables.database.execute("INSERT INTO carried VALUES (?)", (carried.since_ms,))
+        yield from spent.restore(tables.database, carried.table, self.node.replica.store.exists)
 
     def _catch_up(self, checkpoint: Checkpoint) -> Iterator[int]:
         replica = self.node.replica

@@ -21,7 +21,6 @@ from tests.waiting import until
 pytestmark = pytest.mark.full
 
 
-SECRET = "zq7xkj9wv3secret"
 RECENT = 5
 
 
@@ -40,8 +39,8 @@ def is_indexed(member: Member, task: str) -> bool:
 
 
 @pytest.fixture
-def redacted(tmp_path, monkeypatch):
-    """A member with one old run, recent ones and a limit, whose index a redaction has discarded."""
+def rebuilding(tmp_path, monkeypatch):
+    """A member with one old run, recent ones and a limit, whose index has been discarded."""
 
     @asynccontextmanager
     async def opened(operation: str = "budget_set", **limit):
@@ -54,7 +53,9 @@ def redacted(tmp_path, monkeypatch):
             await run_tasks(anna, RECENT)
             await anna.new("next", under="/Jobs")
             await anna.do(operation, node="/Jobs", **limit)
-            await anna.do("redact", node=await anna.new(SECRET, under="/Jobs"), secret=SECRET)
+            await anna.new("another", under="/Jobs")
+            service.index_of(anna.node).rebuild("a test")
+            service.index_of(anna.node)._attach()
             monkeypatch.setattr(service, "BLOCKING_ITEMS_MAX", RECENT - 1)
             monkeypatch.setattr(service, "SHORT_QUEUE", 0)
             yield anna, old, mesh.nursery
@@ -65,24 +66,24 @@ def redacted(tmp_path, monkeypatch):
 @pytest.mark.parametrize("waits", [False, True])
 @pytest.mark.parametrize("room", [0, 2])
 @pytest.mark.parametrize("is_rate", [False, True])
-async def test_a_claim_waits_for_the_period_alone(redacted, is_rate, room, waits):
+async def test_a_claim_waits_for_the_period_alone(rebuilding, is_rate, room, waits):
     limit = {"runs": RECENT + room, "hard": True}
     if is_rate:
         limit = {"operation": "budget_rate", "rate": f"{RECENT + room}/1d"}
-    async with redacted(**limit) as (anna, old, _):
+    async with rebuilding(**limit) as (anna, old, _):
         assert bool(await anna.do("ready", "agent", claim=True, waits=waits)) == bool(room)
         assert (await anna.do("backlog"))["claimed"] == bool(room)
         assert not is_indexed(anna, old)
 
 
-async def test_a_worker_does_not_take_the_wait_for_an_empty_queue(redacted):
-    async with redacted(runs=9) as (anna, _, _):
+async def test_a_worker_does_not_take_the_wait_for_an_empty_queue(rebuilding):
+    async with rebuilding(runs=9) as (anna, _, _):
         assert not (await anna.do("worker_claim", "job", until_empty=True, seconds=0))["empty"]
         assert (await anna.do("worker_claim", "job", until_empty=True, seconds=20))["task"]
 
 
-async def test_a_rule_gets_the_last_known_spending_until_the_node_has_added_it_up(redacted):
-    async with redacted(runs=9, per="total") as (anna, old, nursery):
+async def test_a_rule_gets_the_last_known_spending_until_the_node_has_added_it_up(rebuilding):
+    async with rebuilding(runs=9, per="total") as (anna, old, nursery):
         (spending,) = spending_on(anna.node, id_bytes(old))
         assert spending.is_provisional and spending.used.runs == RECENT + 1
         assert not service.index_of(anna.node).rows("SELECT 1 FROM item")
@@ -91,16 +92,16 @@ async def test_a_rule_gets_the_last_known_spending_until_the_node_has_added_it_u
         await until(lambda: spending_on(anna.node, id_bytes(old)) == [exact])
 
 
-async def test_a_longer_period_adds_the_older_runs(redacted):
-    async with redacted(runs=9) as (anna, _, _):
+async def test_a_longer_period_adds_the_older_runs(rebuilding):
+    async with rebuilding(runs=9) as (anna, _, _):
         assert (await anna.do("budget_show"))[0]["used"]["runs"] == RECENT
         weekly = await anna.do("budget_set", node="/Jobs", runs=9, per="week")
         assert weekly["used"]["runs"] == RECENT + 1
 
 
-async def test_a_long_wait_delays_reads_of_the_budget_and_no_result(redacted, monkeypatch):
+async def test_a_long_wait_delays_reads_of_the_budget_and_no_result(rebuilding, monkeypatch):
     monkeypatch.setattr(provisional, "WAIT_S_MAX", 0.01)
-    async with redacted(runs=9, hard=True) as (anna, _, _):
+    async with rebuilding(runs=9, hard=True) as (anna, _, _):
         monkeypatch.setattr(service.Index, "complete_cover", staticmethod(trio.sleep_forever))
         for operation in ("budget_show", "ready", "backlog"):
             with trio.move_on_after(0.1) as patience:
@@ -111,9 +112,9 @@ async def test_a_long_wait_delays_reads_of_the_budget_and_no_result(redacted, mo
         assert done["status"] == "completed" and done["next_waits"]
 
 
-async def test_an_embedded_node_indexes_history_only_for_a_query(redacted, monkeypatch):
+async def test_an_embedded_node_indexes_history_only_for_a_query(rebuilding, monkeypatch):
     monkeypatch.setattr(service, "PERIOD_S", 0.01)
-    async with redacted(runs=9) as (anna, old, nursery):
+    async with rebuilding(runs=9) as (anna, old, nursery):
         nursery.start_soon(lambda: service.keep_indexed(anna.node, only_if_used=True))
         for title in ("one", "two"):
             task = await anna.new(title)
@@ -122,8 +123,8 @@ async def test_an_embedded_node_indexes_history_only_for_a_query(redacted, monke
         assert old in [task["id"] for task in await anna.do("search", text="job")]
 
 
-async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(redacted, monkeypatch):
-    async with redacted(runs=9) as (anna, old, _):
+async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(rebuilding, monkeypatch):
+    async with rebuilding(runs=9) as (anna, old, _):
         index, drain = service.index_of(anna.node), service.Index._drain
 
         async def drain_and_ask_for_more(*arguments, **options):
