@@ -10,8 +10,13 @@ import trio
 
 from mesh.features.index import service
 from tests.bench.capacity.nodes import Node
-from tests.mesh.features.index.test_held import background_pass, routine_work
-from tests.mesh.features.index.workload import WORDS, disable_backoff, work
+from tests.mesh.features.index.workload import (
+    WORDS,
+    background_pass,
+    disable_backoff,
+    routine_work,
+    work,
+)
 from tests.mesh.features.members import mesh_of
 from tests.released.release import LATEST
 from tests.tiers import tiered

@@ -16,6 +16,7 @@ from mesh.operations.args import LogArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices
+from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED, LANDED
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.resolve import resolve
@@ -24,6 +25,8 @@ from mesh.worknode.view import HIDDEN, kind_of
 
 #: Entries that one call reads, from the newest back.
 ENTRIES_MAX: Final = 20_000
+#: The entries of a subtree of at most this many items are looked up, rather than searched for.
+LOOKED_UP_MAX: Final = 2_000
 #: Kinds that the mesh maintains for itself.
 _BOOKKEEPING: Final = frozenset({"", "agent", "artefact", "process", "folder", "result"})
 
@@ -48,7 +51,8 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
         parse_period_start(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
     )
     last = len(replica.table.hlcs) - 1
-    numbers = range(last, max(last - ENTRIES_MAX, 0), -1)
+    own = None if root is None else _entries_of(replica, root)
+    numbers = range(last, max(last - ENTRIES_MAX, 0), -1) if own is None else own
     # Entries are numbered by arrival, which differs from their order in time after a partition.
     by_time = sorted(((replica.table.hlcs[n], n) for n in numbers), reverse=True)
     rows: list[Activity] = []
@@ -63,9 +67,22 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
             return rows[:limit]
         rows += _rows(context, n, root)
         await slices.next()
-    if last > ENTRIES_MAX:
+    if own is None and last > ENTRIES_MAX:
         context.warn(f"only the last {ENTRIES_MAX} entries were read; `mesh history` has the rest")
     return rows[:limit]
+
+
+def _entries_of(replica: Replica, root: WorknodeId) -> set[int] | None:
+    """Return the numbers of the entries that affect a subtree; None if it is large."""
+    if replica.entry_store.is_behind:
+        return None
+    items = [root]
+    for item in items:
+        children = replica.store.tree.family(item)
+        if len(items) + len(children) > LOOKED_UP_MAX:
+            return None
+        items += children
+    return {n for item in items for n in replica.entry_store.touching(item)}
 
 
 def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activity]:

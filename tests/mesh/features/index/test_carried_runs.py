@@ -10,8 +10,13 @@ from mesh.features.index import service
 from mesh.features.policy.spending import spending_on
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.index.inspecting import SECRET, contents
-from tests.mesh.features.index.test_held import background_pass, routine_work
-from tests.mesh.features.index.workload import disable_backoff, evict, work
+from tests.mesh.features.index.workload import (
+    background_pass,
+    disable_backoff,
+    evict,
+    routine_work,
+    work,
+)
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import prune
 

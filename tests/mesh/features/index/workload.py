@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 from mesh.core.errors import LocalError
+from mesh.features.index import service
+from mesh.operations.timeslice import TimeSlices
 from mesh.replica.state.eviction import prepare_snapshot
 from tests.mesh.features.members import Member
 
@@ -49,6 +51,31 @@ async def work(member: Member, random: Random, items: list[str], steps: int) -> 
                 await _attempt(member, random, random.choice(items))
             else:
                 await _edit(member, random, *random.sample(items, 2))
+
+
+async def routine_work(member: Member, random: Random, items: list[str]) -> None:
+    """Leave routine tasks in each stage. `work` may then do anything to them."""
+    for stage in range(4):
+        options = {"under": random.choice(items)} if items and random.random() < 0.3 else {}
+        fields = [["description", random.choice(WORDS)], ["labels", "Über"], ["skills", "x"]]
+        with suppress(LocalError):
+            task = await member.new(random.choice(WORDS), set=fields[:stage], **options)
+            items.append(task)
+            if stage > 0:
+                await member.do("claim", "cy", node=task)
+            if stage > 1:
+                await member.do("usage_record", "cy", node=task, input_tokens=7, cost=0.01)
+            if stage > 2:
+                await member.do(
+                    "done", "cy", node=task, result=random.choice(["ok", "long\n" * 999])
+                )
+
+
+async def background_pass(member: Member) -> None:
+    """Index the changes as the background service does, holding the open routine tasks."""
+    index = service.index_of(member.node)
+    index.is_followed = True
+    await index.refresh(TimeSlices(member.node), history=False, held=False, rounds=1)
 
 
 async def evict(member: Member) -> None:
