@@ -23,7 +23,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
 from mesh.worknode.view import HIDDEN, kind_of
 
-#: Entries that one call reads, from the newest back.
+#: Entries that one call reads for a large subtree, from the newest back.
 ENTRIES_MAX: Final = 20_000
 #: The entries of a subtree of at most this many items are looked up, rather than searched for.
 LOOKED_UP_MAX: Final = 2_000

@@ -8,19 +8,27 @@ from functools import cache, partial
 from itertools import chain, dropwhile, islice
 from typing import Any, Final, NewType, TypedDict, TypeVar
 
-import trio
 from attrs import evolve
 
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
+from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.agents.worker_versions import last_run_filter
 from mesh.features.index import text as text_index
-from mesh.features.index.items import State, tag
+from mesh.features.index.items import State, storable, tag
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants, inside
+from mesh.features.index.subtrees import (
+    EVERYTHING,
+    NOT_INTERNAL,
+    TASKS,
+    Where,
+    descendants,
+    inside,
+    visit,
+)
 from mesh.features.query.export import TABLE_HINT
 from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
@@ -28,10 +36,18 @@ from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.tree import FILTERS, WORKNODES_MAX
+from mesh.operations.timeslice import query_slices
 from mesh.worknode.batches import batch_of, stored_key
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
-from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable
+from mesh.worknode.fuzzy_match import (
+    alternatives,
+    as_choice,
+    choice_of,
+    priority_of,
+    searchable,
+    unaccented,
+)
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
@@ -225,10 +241,13 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     columns = columns_of(query.fields, parsing)
     order = None if query.sort is None else Order.of(query.sort, parsing)
     is_prefix = order is None and not conditions and item_filter is None
-    candidates = await _walk(context, query, parsing.registry, limit if is_prefix else None)
-    if is_prefix:
-        candidates = islice(candidates, limit)
     is_brief = context.is_short and not (conditions or columns or order)
+    if order is not None and _sorts_by_index(query, order):
+        candidates = await _by_creation(context, query, parsing.registry, order)
+        order = None
+    else:
+        most = limit if is_prefix else None
+        candidates = islice(await _walk(context, query, parsing.registry, most), most)
     make: ViewBuilder[WorknodeLine | LazyView] = short_line if is_brief else LazyView
     rows: list[Listed] = []
     async with aclosing(each_view(context, candidates, item_filter, make=make)) as views:
@@ -295,17 +314,45 @@ async def _walk(
             [(0, orphan) for orphan in orphans if query.kind or not is_internal(store, orphan)]
         )
     else:
-        top = TRASH if query.archived else node.replica.store.root
-        top = resolve(node.replica, query.under) if query.under else top
+        top = _top_of(context, query)
         candidates = iter(
             await descendants(node, top, hint, limit=limit, internal_files=bool(query.kind))
         )
     return candidates if past is None else _after(candidates, past, query.past or "")
 
 
+def _top_of(context: Context, query: Query) -> WorknodeId:
+    return TRASH if query.archived and not query.under else context.subtree(query.under)
+
+
+def _sorts_by_index(query: Query, order: Order) -> bool:
+    return order.by.name == "created" and not (query.text or query.astray or query.past)
+
+
+async def _by_creation(
+    context: Context, query: Query, kinds: KindRegistry, order: Order
+) -> Iterator[tuple[int, WorknodeId]]:
+    """Like `_walk`, but in the order of creation, so that only the listed items are read."""
+    hint = _index_condition(query, kinds)
+    rows: list[Sequence[Any]] = []
+    await visit(
+        await current_index(context.node),
+        _top_of(context, query),
+        "id, created_hlc",
+        lambda _, row: rows.append(row),
+        where=hint if query.kind else hint & NOT_INTERNAL,
+    )
+    rows.sort(key=lambda row: milliseconds(row[1]), reverse=order.is_reverse)
+    return ((0, item) for item, _ in rows)
+
+
 def _index_condition(query: Query, kinds: KindRegistry) -> Where:
     """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
-    hint = EVERYTHING
+    hint = _handlers_condition(query)
+    if query.mine:
+        # Nobody holds a task that is done, so it counts only if it has an assignee.
+        any_assignee = tag("assignees", "").removesuffix('"')
+        hint &= Where(f"state != {State.DONE} OR instr(tags, ?)", (any_assignee,))
     if names := [kinds.canonical_name(kind) for kind in any_of(query.kind) if kind]:
         hint &= _among("kind", names)
     statuses = any_of(query.status)
@@ -335,6 +382,15 @@ def _index_condition(query: Query, kinds: KindRegistry) -> Where:
             sql = " OR ".join("instr(tags, ?)" for _ in values)
             hint &= others | Where(f"({sql})", tuple(tag(name, value) for value in values))
     return hint
+
+
+def _handlers_condition(query: Query) -> Where:
+    """A handler's tasks have its skill, which is part of their searchable text."""
+    skills = tuple(storable(unaccented(skill_of(name))) for name in any_of(query.handler))
+    if not skills:
+        return EVERYTHING
+    has_any = " OR ".join("instr(text, ?)" for _ in skills)
+    return Where(f"EXISTS (SELECT 1 FROM text WHERE text.key = item.key AND ({has_any}))", skills)  # noqa: S608
 
 
 def _among(column: str, values: Sequence[object]) -> Where:
@@ -516,12 +572,13 @@ async def each_view(
     change. Each JSON form reflects the state at the time it is built.
     """
     views = context.views()
+    slices = query_slices(context.node)
     checkpoint_interval = _CHECKPOINT_LINES if make is short_line else _CHECKPOINT_VIEWS
     for number, (depth, worknode_id) in enumerate(worknodes, 1):
         if context.can_see(worknode_id) and (item_filter is None or item_filter(worknode_id)):
             yield depth, make(views, worknode_id)
         if number % checkpoint_interval == 0:
-            await trio.lowlevel.checkpoint()
+            await slices.next()
             await context.node.settled()
             # Fetch them again: after a failed commit the old replica shows data that is not on
             # disk.
