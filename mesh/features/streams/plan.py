@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from functools import cache
 from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
@@ -17,7 +18,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.parts import Part, is_closing, last_part, part_of, start_of
 from mesh.worknode.pruned import is_spent, is_stub, was_created
 from mesh.worknode.stage import END_STAGES
-from mesh.worknode.steps import Line, Step, continued_line, line_of_claim, steps_by_signer
+from mesh.worknode.steps import Line, Step, StepLog, continued_line, line_of_claim, steps_by_signer
 from mesh.worknode.task_state import LOST
 from mesh.worknode.task_state import Step as Claim
 
@@ -46,6 +47,15 @@ class Marked(NamedTuple):
     record: Step
     is_kept: bool
     is_withdrawn: bool
+
+
+class Decoded:
+    """What one reader has decoded of a part's records, for the next plan."""
+
+    def __init__(self) -> None:
+        self.steps = StepLog()
+        self.marks_in = cache(marks_in)
+        self.withdrawn_in = cache(withdrawn_in)
 
 
 def has_ended(node: Node, address: WorknodeId) -> bool:
@@ -84,8 +94,8 @@ class Plan:
     marks: dict[RunKey, list[Marked]]
 
     @classmethod
-    def of(cls, node: Node, part: Part) -> Plan:
-        """Cost: O(the part's steps and claims)."""
+    def of(cls, node: Node, part: Part, decoded: Decoded) -> Plan:
+        """Cost: O(the part's steps and claims), but only new steps are decoded."""
         replica = node.replica
         store = replica.store
         task = part.id
@@ -105,7 +115,7 @@ class Plan:
             runs=list(claims),
             holder=None if is_finished else holder,
             finisher=finisher,
-            marks=_marks(replica, task, finisher),
+            marks=_marks(replica, task, finisher, decoded),
         )
 
     def kept_before(self, index: int) -> list[str]:
@@ -178,28 +188,30 @@ def _restart(
 
 
 def _marks(
-    replica: Replica, task: WorknodeId, finisher: RunKey | None
+    replica: Replica, task: WorknodeId, finisher: RunKey | None, decoded: Decoded
 ) -> dict[RunKey, list[Marked]]:
     # After `mesh redrive --from`, the line has copies. Their items are in the originals' files.
-    stored = steps_by_signer(replica, task)
+    stored = steps_by_signer(replica, task, decoded.steps)
     records = [(signer, step) for signer, step in stored if step.marks and step.original is None]
     if not records:
         return {}
-    line = _line(replica, task, finisher).steps
+    line = _line(replica, task, finisher, decoded.steps).steps
     in_line = {step.source for step in line}
-    withdrawn = {name for step in line if step.marks for name in withdrawn_in(step.marks)}
+    withdrawn = {name for step in line for name in decoded.withdrawn_in(step.marks)}
     marks: dict[RunKey, list[Marked]] = {}
     for signer, step in records:
         of_run = marks.setdefault(RunKey(task, signer, step.attempt), [])
-        for mark in marks_in(step.marks):
+        for mark in decoded.marks_in(step.marks):
             is_withdrawn = mark.id in withdrawn
             is_kept = step.source in in_line and not is_withdrawn
             of_run.append(Marked(mark, step, is_kept, is_withdrawn))
     return marks
 
 
-def _line(replica: Replica, task: WorknodeId, finisher: RunKey | None) -> Line:
+def _line(
+    replica: Replica, task: WorknodeId, finisher: RunKey | None, read: StepLog | None = None
+) -> Line:
     confirmations = confirmation_steps(replica, task)
     if finisher is None:
-        return continued_line(replica, task, confirmations)
+        return continued_line(replica, task, confirmations, read)
     return line_of_claim(replica, task, (finisher.author, finisher.attempt), confirmations)
