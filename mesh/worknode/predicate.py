@@ -15,6 +15,7 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Mapping
+from itertools import chain
 from typing import Any, Final
 
 from crdt.classes import define, field, frozen
@@ -126,6 +127,8 @@ class Predicate:
     names: set[str] = field(factory=set, init=False)
     _tokens: list[tuple[str, str]] = field(factory=list, repr=False)
     _test: Test = field(init=False, repr=False)
+    #: For a test that passes only with certain statuses: those, as they were written.
+    _statuses: dict[Test, tuple[str, ...]] = field(factory=dict, init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         if len(self.text) > CONDITION_CHARACTERS_MAX:
@@ -142,6 +145,28 @@ class Predicate:
 
     def __call__(self, view: View) -> bool:
         return self._test(view)
+
+    @property
+    def statuses(self) -> tuple[str, ...]:
+        """Each match has one of these statuses, or a synonym. Empty if it may have any."""
+        return self._statuses.get(self._test, ())
+
+    def _any_of(self, tests: list[Test]) -> Test:
+        if len(tests) == 1:
+            return tests[0]
+        each = [self._statuses.get(test, ()) for test in tests]
+        statuses = tuple(chain.from_iterable(each)) if all(each) else ()
+        return self._only_with(statuses, lambda view: any(test(view) for test in tests))
+
+    def _all_of(self, tests: list[Test]) -> Test:
+        if len(tests) == 1:
+            return tests[0]
+        statuses = next(filter(None, map(self._statuses.get, tests)), ())
+        return self._only_with(statuses, lambda view: all(test(view) for test in tests))
+
+    def _only_with(self, statuses: tuple[str, ...], test: Test) -> Test:
+        self._statuses[test] = statuses
+        return test
 
     def _syntax_error(self, reason: str) -> UsageError:
         example = "write for example: status != done and due < now + 2d"
@@ -165,13 +190,13 @@ class Predicate:
         tests = [self._conjunction(depth)]
         while self._accept_connective("or"):
             tests.append(self._conjunction(depth))
-        return tests[0] if len(tests) == 1 else lambda view: any(test(view) for test in tests)
+        return self._any_of(tests)
 
     def _conjunction(self, depth: int) -> Test:
         tests = [self._operand(depth)]
         while self._accept_connective("and"):
             tests.append(self._operand(depth))
-        return tests[0] if len(tests) == 1 else lambda view: all(test(view) for test in tests)
+        return self._all_of(tests)
 
     def _operand(self, depth: int) -> Test:
         is_not = False
@@ -220,7 +245,7 @@ class Predicate:
         if self._next() != ("sign", ")"):
             raise self._syntax_error("a bracket is not closed")
         self._tokens.pop()
-        return lambda view: any(test(view) for test in tests)
+        return self._any_of(tests)
 
     def _value(self) -> tuple[str, bool]:
         """Consume a quoted text, or the words up to the next operator; say if it was quoted."""
@@ -246,8 +271,12 @@ class Predicate:
             # Options such as `--assignee none` quote the word too, so it keeps both meanings.
             matching: tuple[Json, ...] = (None, "", [], text) if is_quoted else (None, "", [])
             return lambda view: (get(view) in matching) == (sign != "!=")
+        if field_ref.name == "status" and sign == "!=":
+            return lambda view: not self._has_status(view, text)
         if field_ref.name == "status" and sign in _EQUAL:
-            return lambda view: self._has_status(view, text) == (sign != "!=")
+            # An item without a status equals a text without a word.
+            statuses = (text,) if as_choice(text) else ()
+            return self._only_with(statuses, lambda view: self._has_status(view, text))
         expected = self._read(field_ref, text)
         if sign in _EQUAL:
             return lambda view: _is_like(get(view), expected) == (sign != "!=")

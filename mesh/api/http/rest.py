@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
@@ -38,6 +38,7 @@ from mesh.core.errors import UsageError
 from mesh.features.events.watch import EventStream
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
+from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.operations.version import JSON_TYPE
 
 #: Maximum events per response, and how long to wait for another before responding.
@@ -210,10 +211,9 @@ class RestRoutes:
 
     async def progress(self, request: Request) -> Response:
         """Report the percentage of completed tasks, optionally only in the subtree `under`."""
-        args = {"under": request.query_params.get("under"), "kind": "task"}
-        tasks = await call_operation(self.calls, request, "list", args)
-        count = Counter(task["status"] for task in tasks)
-        total = len(tasks) - count["cancelled"]
+        args = {"under": request.query_params.get("under"), "kind": "task", "fields": "status"}
+        count = Counter([task["status"] async for task in self._all_listed(request, args)])
+        total = count.total() - count["cancelled"]
         done = count["completed"]
         percent = round(100 * done / total, 1) if total else 0.0
         metrics = {"total": total, "completed": done, "percent": percent, "by_status": dict(count)}
@@ -222,7 +222,7 @@ class RestRoutes:
     async def pipeline(self, request: Request) -> Response:
         """Report the sales pipeline: the number and value, per currency, of deals by status."""
         stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
-        for deal in await call_operation(self.calls, request, "list", {"kind": "deal"}):
+        async for deal in self._all_listed(request, {"kind": "deal"}):
             stage = stages[deal["status"]]
             fields = deal["fields"]
             stage["count"] += 1
@@ -231,6 +231,17 @@ class RestRoutes:
             total = Decimal(stage["value"].get(currency, 0))
             stage["value"][currency] = str(total + amount)
         return _json_response(stages)
+
+    async def _all_listed(self, request: Request, args: Mapping[str, Any]) -> AsyncIterator[Any]:
+        """Yield the items of every page of a list."""
+        page_args = {**args, "limit": WORKNODES_MAX}
+        while True:
+            page = await call_operation(self.calls, request, "list", page_args)
+            for item in page:
+                yield item
+            if len(page) < WORKNODES_MAX:
+                return
+            page_args["past"] = page[-1]["id"]
 
 
 def _task(view: Mapping[str, Any]) -> dict[str, Any]:

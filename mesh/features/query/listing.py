@@ -242,12 +242,13 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     order = None if query.sort is None else Order.of(query.sort, parsing)
     is_prefix = order is None and not conditions and item_filter is None
     is_brief = context.is_short and not (conditions or columns or order)
+    hint = _index_condition(query, parsing.registry, conditions)
     if order is not None and _sorts_by_index(query, order):
-        candidates = await _by_creation(context, query, parsing.registry, order)
+        candidates = await _by_creation(context, query, hint, order)
         order = None
     else:
         most = limit if is_prefix else None
-        candidates = islice(await _walk(context, query, parsing.registry, most), most)
+        candidates = islice(await _walk(context, query, hint, most), most)
     make: ViewBuilder[WorknodeLine | LazyView] = short_line if is_brief else LazyView
     rows: list[Listed] = []
     async with aclosing(each_view(context, candidates, item_filter, make=make)) as views:
@@ -286,11 +287,10 @@ def _warn_of_missing_values(
 
 
 async def _walk(
-    context: Context, query: Query, kinds: KindRegistry, limit: int | None
+    context: Context, query: Query, hint: Where, limit: int | None
 ) -> Iterator[tuple[int, WorknodeId]]:
     """Return the items that may match *query*, with their depths; the caller filters further."""
     node = context.node
-    hint = _index_condition(query, kinds)
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
         hint = hint | Where("id = ?", (past,))
@@ -330,10 +330,9 @@ def _sorts_by_index(query: Query, order: Order) -> bool:
 
 
 async def _by_creation(
-    context: Context, query: Query, kinds: KindRegistry, order: Order
+    context: Context, query: Query, hint: Where, order: Order
 ) -> Iterator[tuple[int, WorknodeId]]:
     """Like `_walk`, but in the order of creation, so that only the listed items are read."""
-    hint = _index_condition(query, kinds)
     rows: list[Sequence[Any]] = []
     await visit(
         await current_index(context.node),
@@ -346,7 +345,7 @@ async def _by_creation(
     return ((0, item) for item, _ in rows)
 
 
-def _index_condition(query: Query, kinds: KindRegistry) -> Where:
+def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predicate]) -> Where:
     """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
     hint = _handlers_condition(query)
     if query.mine:
@@ -355,15 +354,9 @@ def _index_condition(query: Query, kinds: KindRegistry) -> Where:
         hint &= Where(f"state != {State.DONE} OR instr(tags, ?)", (any_assignee,))
     if names := [kinds.canonical_name(kind) for kind in any_of(query.kind) if kind]:
         hint &= _among("kind", names)
-    statuses = any_of(query.status)
-    if statuses and not any(map(is_stage_word, statuses)):
-        # A word can mean another status in each kind.
-        choices = {
-            as_choice(choice_of(status, kinds.statuses(name)) or status)
-            for status in statuses
-            for name in (*kinds.kinds, "?")
-        }
-        hint &= _among("choice", list(choices))
+    given = () if any(map(is_stage_word, any_of(query.status))) else any_of(query.status)
+    for statuses in (given, *(condition.statuses for condition in conditions)):
+        hint &= _statuses_condition(statuses, kinds)
     stages = stages_named(any_of(query.stage))
     if stages == {Stage.DONE}:
         hint &= Where(f"state = {State.DONE}")
@@ -382,6 +375,16 @@ def _index_condition(query: Query, kinds: KindRegistry) -> Where:
             sql = " OR ".join("instr(tags, ?)" for _ in values)
             hint &= others | Where(f"({sql})", tuple(tag(name, value) for value in values))
     return hint
+
+
+def _statuses_condition(statuses: Sequence[str], kinds: KindRegistry) -> Where:
+    # A word can mean another status in each kind.
+    choices = {
+        as_choice(choice_of(status, kinds.statuses(name)) or status)
+        for status in statuses
+        for name in (*kinds.kinds, "?")
+    }
+    return _among("choice", list(choices)) if choices else EVERYTHING
 
 
 def _handlers_condition(query: Query) -> Where:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from mesh.api.http import rest
 from mesh.api.mcp.protocol import TOOLS
 from tests.mesh.api.http.sites import Site, open_site
 
@@ -61,6 +62,15 @@ async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
         assert (await ask(site, "DELETE", url))["archived"]
         assert await ask(site, "GET", "/tasks") == []
         await ask(site, "GET", "/tasks/nothing", status=404)
+
+
+async def test_progress_counts_the_tasks_beyond_one_list(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(rest, "WORKNODES_MAX", 2)
+    async with open_site(tmp_path) as site:
+        for number in range(5):
+            await ask(site, "POST", "/tasks", {"name": f"task {number}"}, status=201)
+        progress = await ask(site, "GET", "/analytics/progress")
+        assert (progress["total"], progress["by_status"]) == (5, {"pending": 5})
 
 
 async def test_same_key_creates_one_task(tmp_path: Path) -> None:

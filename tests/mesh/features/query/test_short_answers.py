@@ -21,6 +21,11 @@ LISTS = (
     {"sort": "created", "archived": True},
     {"mine": True},
     {"handler": "Sell"},
+    {"where": "status = done"},
+    {"where": "priority > 0 and status in (Failed, cancelled, pending)"},
+    {"where": "status = done or labels = ui"},
+    {"where": "not (status = done and kind = task)"},
+    {"where": "status != done", "sort": "created"},
 )
 
 
@@ -57,7 +62,10 @@ async def test_lists_and_logs_are_those_of_a_scan(tmp_path, monkeypatch):
         assert all(quick[0]) and all(quick[1])
 
 
-@pytest.mark.parametrize("options", [{"sort": "-created"}, {"mine": True}, {"handler": "Sell"}])
+@pytest.mark.parametrize(
+    "options",
+    [{"sort": "-created"}, {"mine": True}, {"handler": "Sell"}, {"where": "status = pending"}],
+)
 async def test_a_short_list_reads_few_finished_tasks(tmp_path, monkeypatch, options):
     async with mesh_of(tmp_path) as mesh:
         await finish(mesh.anna, 12)
