@@ -12,14 +12,12 @@ from crdt.classes import frozen
 from mesh.core.errors import UsageError
 from mesh.triggers.cron import Firing, missed_firings
 from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
-from mesh.triggers.failures import ending_of
 from mesh.triggers.trigger import Trigger, read_trigger
 from mesh.worknode import declared
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable
-from mesh.worknode.text import id_text
 
 
 @frozen
@@ -47,11 +45,10 @@ def failure_cause(
     store = backlog.store
     if is_archived(store, task) or declared.handled_by(store, task) is not None:
         return None
-    ending = ending_of(backlog, task, now_ms)
+    ending = backlog.ending(task, now_ms)
     if ending is None or ending.at_ms < trigger.since_ms:
         return None
-    name = f"{id_text(task)} {declared.round_of(store, task)}"
-    return Cause(name, min(ending.at_ms, now_ms), task)
+    return Cause(declared.failure_name(store, task), min(ending.at_ms, now_ms), task)
 
 
 def is_hook_owed(replica: Readable, backlog: Backlog, task: WorknodeId, now_ms: int) -> bool:

@@ -64,6 +64,7 @@ Claims and runs:
 - `parts` and `part_mailboxes`: the subtasks in which a task goes on after `task.restart`, and their
   messages.
 - `made_tasks`: the items that a task's runs have created, and will look for again.
+- `endings` and `outliving`: what is left of an ended task, and the runs that outlive their claims.
 - `overlaps`: which task of a schedule without overlaps has the turn.
 - `task_messages`: the messages of `mesh tell` for a task.
 - `error_fingerprint`: whether two messages describe the same error.

@@ -120,8 +120,8 @@ class Store:
     told: tuple[set[WorknodeId], dict[WorknodeId, set[WorknodeId]]] | None = field(
         default=None, repr=False, eq=False
     )
-    #: Evicted tasks that may have bypassed a gate, which `unfinished` therefore still includes.
-    maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
+    #: Finished tasks that may have bypassed a gate, or have a rest. `unfinished` includes them.
+    still_indexed: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
     #: The manifest of the latest pruning, and its keys.
@@ -616,7 +616,7 @@ class Store:
     def unfinished(self) -> list[WorknodeId]:
         """Return the ids of all items except those flagged as finished, without decoding any."""
         packed = self.worknodes.packed_matching(lambda mark: not has_finished_flag(mark))
-        return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
+        return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.still_indexed))))
 
     def is_flagged_finished(self, node: WorknodeId) -> bool:
         """Return whether an item is stored serialized and flagged as finished."""

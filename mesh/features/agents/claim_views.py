@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Literal, TypedDict
+from typing import Final, Literal, TypedDict, assert_never
 
 from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import NS_PLAIN, OP_RESULT
@@ -15,9 +15,9 @@ from mesh.features.agents.registry import agent_name, agent_of, agent_record_id,
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
-from mesh.triggers.failures import FailureCause, ending_of
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.duplicates import distinct_alternates
+from mesh.worknode.endings import FailureCause, Left, Rest
 from mesh.worknode.gates import check_id
 from mesh.worknode.inputs import has_input
 from mesh.worknode.lifecycle.deliveries import Delivery
@@ -357,7 +357,7 @@ def failure_reason(context: Context, task: WorknodeId) -> str | None:
     """Return why a task in the stage `failed` has no result, also if it has expired."""
     node = context.node
     reason = standing_failure(node.replica, task)
-    ending = ending_of(node.tasks, task, node.now().wall_ms)
+    ending = node.tasks.ending(task, node.now().wall_ms)
     if reason is None and ending is not None and ending.cause is FailureCause.EXPIRED:
         return "it has expired: its `expires_after` ended before a worker had finished it"
     return reason
@@ -377,6 +377,24 @@ def next_step_hint(status: str, short: str) -> str:
 def describe_obstacle(replica: Replica, obstacle: Obstacle) -> str:
     """Describe why a task cannot be claimed, with the short ids of the tasks that block it."""
     return f"{obstacle.why} {_id_list(replica, obstacle.on)}".rstrip()
+
+
+def describe_rest(replica: Replica, rest: Rest) -> str:
+    """Describe what is left of an ended task."""
+    short = short_id(replica, rest.task)
+    match rest.kind:
+        case Left.OPEN_CHILD:
+            return f"its child {short} has yet to be cancelled"
+        case Left.RUN:
+            return (
+                f"its handler has not returned; to go on without it: mesh release --force {short}"
+            )
+        case Left.OTHER_TASK:
+            return f"it waits for the end of {short}"
+        case Left.HOOK:
+            return f"its on_failure {short} has not ended"
+        case _:
+            assert_never(rest.kind)
 
 
 def _id_list(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
 from mesh.features.agents.claim_views import failure_reason
+from mesh.features.reporting.unknown_calls import unknown_calls_within
 from mesh.features.tasks.managing.shortcuts import cancel
 from mesh.operations.args import AppFailureArgs
 from mesh.operations.context import Context
-from mesh.triggers.failures import Ending, FailureCause, ending_of
 from mesh.worknode import declared
+from mesh.worknode.endings import Ending, FailureCause
 from mesh.worknode.lifecycle.writer import REASON
 from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.parts import address_of
@@ -30,6 +31,8 @@ class FailureView(TypedDict):
     id: str
     cause: FailureCause
     reason: str
+    #: The `once` calls of the task and its children that have no outcome. 0.11.0 takes no such key.
+    unknown_calls: NotRequired[list[str]]
 
 
 async def failure(context: Context, args: AppFailureArgs) -> FailureView | None:
@@ -43,7 +46,7 @@ async def failure(context: Context, args: AppFailureArgs) -> FailureView | None:
             f"{short_id(node.replica, hook)} was not created after a task's failure",
             hint="only a handler's trigger creates the tasks of its on_failure; cancel this one",
         )
-    ending = None if is_archived(store, task) else ending_of(node.tasks, task, node.now().wall_ms)
+    ending = None if is_archived(store, task) else node.tasks.ending(task, node.now().wall_ms)
     begun_hook = declared.handled_by(store, task)
     is_current = declared.round_of(store, hook) == declared.round_of(store, task)
     if begun_hook not in {None, hook}:
@@ -56,6 +59,8 @@ async def failure(context: Context, args: AppFailureArgs) -> FailureView | None:
             await context.submit([declared.next_round_write(store, task)])
         return None
     view = _view(context, task, ending)
+    if args["with_calls"]:
+        view["unknown_calls"] = [it.call for it in unknown_calls_within(node, task)]
     if args["begin"] and begun_hook is None:
         async with node.one_entry():
             # Cancel the task itself, or it would go on when its swarm is reopened.

@@ -18,6 +18,7 @@ from mesh.features.pruning import members
 from mesh.features.pruning.phases import Phases
 from mesh.features.pruning.spent_tenants import spent_tenants
 from mesh.features.reporting.incidents import needs_person
+from mesh.features.reporting.unknown_calls import is_undone
 from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
@@ -25,6 +26,7 @@ from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Selection, select
 from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
+from mesh.worknode.declared import has_succeeded_hook
 from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
@@ -81,7 +83,10 @@ def _objection(
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
     if is_task(store, item) and needs_person(node, item, age_ms):
         return Stays.NEEDS_PERSON
-    if phases.keeps(item) or _awaits_on_failure(node, item):
+    if has_succeeded_hook(store, item) and not is_undone(node, item):
+        return Stays.NEEDS_PERSON
+    has_rest = node.tasks.rest_of(item, node.tasks.now_ms) is not None
+    if phases.keeps(item) or has_rest or _awaits_on_failure(node, item):
         return Stays.NEEDED
     file = file_record(store, item)
     return Stays.LASTING if file is not None and _is_wanted(node, file) else None

@@ -13,6 +13,7 @@ A run, from start to end:
 - `groups` names each task's group, and leaves out the groups that a worker has paused.
 - `due_schedules` keeps a job with `until_empty` from ending while a schedule is about to fire.
 - `running_tasks` watches the claims, and keeps a task from running twice at once on this machine.
+- `outliving_runs` tells the mesh which runs go on here although their claims have ended.
 - `claim_status` tells `mesh work` whether a claim still holds.
 - `run_stops` decides whether a run must stop although its claim holds: for the brake, or a hard
   budget.

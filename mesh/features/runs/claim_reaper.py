@@ -30,7 +30,7 @@ from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, has_loop, local_agent, process_of
 from mesh.features.files.retention import is_present
-from mesh.features.runs import takers
+from mesh.features.runs import outliving_runs, takers
 from mesh.features.runs.own_claims import ClaimWatch
 from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.claiming.refusals import RefusalIndex
@@ -122,6 +122,7 @@ async def _repeat(node: Node, work: Callable[[Node], Awaitable[object]], period_
 async def _reap(node: Node) -> None:
     node.services.get(RefusalIndex).refresh(node.replica.store, node.now().mono_ms)
     await release_dead_claims(node)
+    await outliving_runs.report(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
     await takers.announce_changes(node)
@@ -307,7 +308,9 @@ async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
     if not spool.contains(node.home.path, id_text(task), claim.attempt):
         duration_s = max_duration_s(node.replica, task)
         reason = f"it took longer than its max_duration, {duration_s} s (`timeout` in Python)"
-        await end_unfinished(_context_of(node, claim), task, failure=reason)
+        async with node.one_entry():
+            await end_unfinished(_context_of(node, claim), task, failure=reason)
+            await outliving_runs.note_overdue(node, task, claim)
 
 
 async def _deliver_spool(node: Node) -> None:

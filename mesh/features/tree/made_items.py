@@ -9,7 +9,7 @@ from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
-from mesh.worknode.made_tasks import FIRST_ERA, note_writes, submission_writes
+from mesh.worknode.made_tasks import FIRST_ERA, awaiting_writes, note_writes, submission_writes
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.steps import continued_line, fresh_start_hlc
 from mesh.worknode.text import id_bytes
@@ -45,6 +45,12 @@ async def note_made(
         # An agent that may not write to its task can still create items.
         with suppress(Denied) if era is None else nullcontext():
             await context.submit(writes)
+
+
+async def note_awaited(context: Context, task: WorknodeId, items: list[WorknodeId]) -> None:
+    """Record the keyed tasks for which a map of *task* waits, so that its end waits for them."""
+    if writes := awaiting_writes(context.node.replica.store.worknodes[task], task, items):
+        await context.submit(writes)
 
 
 async def note_submitted(context: Context, task: WorknodeId, items: list[WorknodeId]) -> None:

@@ -17,6 +17,7 @@ from mesh.replica.pruning.departed import has_expired
 from mesh.replica.replica import Replica
 from mesh.worknode import files, stops
 from mesh.worknode.approval import unmet_gates
+from mesh.worknode.declared import has_succeeded_hook
 from mesh.worknode.folders import folder_named
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.status import status_of
@@ -157,8 +158,10 @@ def _task_stays(store: Store, task: WorknodeId) -> Stays | None:
     assert row is not None
     if row.status not in ENDED:
         return Stays.OPEN
-    # A check that has failed has returned its delivery, and needs no person.
-    if row.is_open and row.parked is None and checked_task(store, task) is None:
+    # A check that has failed has returned its delivery, and needs no person. Nor does a task that
+    # its `on_failure` has undone.
+    has_failed = row.is_open and row.parked is None
+    if has_failed and checked_task(store, task) is None and not has_succeeded_hook(store, task):
         return Stays.FAILED
     is_stopped = not all(isinstance(stop, _CANCELLATIONS) for stop in row.stops)
     if is_stopped or row.parked is not None:

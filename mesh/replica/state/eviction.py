@@ -80,7 +80,7 @@ def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
             if once.has_tickets(store, node) and once.unknown_tickets(record):
                 links.append((node, finished_tasks.UNKNOWN_CALL, store.root))
             if record.steps and unmet_gates(store, node) is not None:
-                store.maybe_unapproved.add(node)
+                store.still_indexed.add(node)
     if items:
         store.evict({node: entry_store.hash.remove(node) for node in items}, latest_hlc)
     for link in links:

@@ -75,7 +75,7 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     rows = (births, worknodes, waiting, tuple(sorted(entry_store.claims.open)))
     table, pages = snapshot_index.dump(entry_store)
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
-    unapproved = tuple(sorted(store.maybe_unapproved))
+    unapproved = tuple(sorted(store.still_indexed))
     on_disk = (bytes(store.pages.checksums), store.worknodes.finished.dump(), unapproved)
     data = encode_trusted((*labels, *rows, moves, table, on_disk))
     return PutSnapshot(entry_store.table.last, data, pages + store.pages.for_snapshot())
@@ -172,7 +172,7 @@ def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
 def _restore_on_disk(store: Store, checksums: Any, finished: Any, unapproved: Any) -> None:
     store.pages.checksums += checksums
     store.worknodes.finished.restore(finished)
-    store.maybe_unapproved.update(WorknodeId(node) for node in unapproved if type(node) is bytes)
+    store.still_indexed.update(WorknodeId(node) for node in unapproved if type(node) is bytes)
 
 
 def _restore_origins(store: Store, rows: Any) -> None:

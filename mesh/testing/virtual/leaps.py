@@ -54,7 +54,7 @@ _LASTING: Final = frozenset(
         *(WaitReason.SWARM_FULL, WaitReason.LOCKED, WaitReason.OVERLAP, WaitReason.TURN),
         *(WaitReason.DELIVERED, WaitReason.OWN_DELIVERY, WaitReason.NEEDS_ANSWER),
         *(WaitReason.PAUSED, WaitReason.CYCLE, WaitReason.PRUNED, WaitReason.CONFLICTING_EDITS),
-        *(WaitReason.FILE_AWAY, WaitReason.ONCE),
+        *(WaitReason.FILE_AWAY, WaitReason.ONCE, WaitReason.ENDING),
     }
 )
 
@@ -210,6 +210,8 @@ def _due_times(node: Node) -> Iterator[tuple[int, int]]:
             for start_ms in (row.retry_ms, row.wakes_ms, row.not_before_ms):
                 yield start_ms, _ACTING_MS if is_ready else 0
             yield from ((it, _ACTING_MS) for it in (node.tasks.expires_ms(item), row.due_ms) if it)
+    # Such a run's node renews its time, or ends it, without a timer that a leap could stop at.
+    yield from ((node.now().wall_ms, _ACTING_MS) for _ in node.tasks.outliving(node.now().wall_ms))
     if (runner := node.services.find(Runner)) is not None:
         # A controller with unread changes reports 0, which hides the time of its next firing. So
         # treat it as due now.

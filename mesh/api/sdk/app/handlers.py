@@ -57,11 +57,14 @@ class Failure:
         id: The id of that task.
         cause: `failed` (it has no retry left), `expired` or `cancelled`.
         reason: The error of its last run, the reason for its cancellation, or that it has expired.
+        unknown_calls: The `once` calls of that task and its children that have no outcome, as in
+            `charge(order=7)`. Each may have had its effect.
     """
 
     id: str
     cause: Literal["failed", "expired", "cancelled"]
     reason: str
+    unknown_calls: tuple[str, ...] = ()
 
 
 class Types(NamedTuple):

@@ -136,7 +136,9 @@ class _HookCall:
         async def arguments() -> tuple[Any, Failure] | None:
             if (failure := await begin()) is None:
                 return None
-            return await self._input_of(task, failure["id"]), Failure(**failure)
+            calls = tuple(failure.get("unknown_calls", ()))
+            told = Failure(failure["id"], failure["cause"], failure["reason"], calls)
+            return await self._input_of(task, failure["id"]), told
 
         return task._perform(arguments)  # noqa: SLF001 - likewise
 
@@ -150,7 +152,7 @@ class _HookCall:
         # Check the input before the hook begins. If the input does not fit, the hook has undone
         # nothing, and the failed task can still be redriven.
         await self._input_of(task, failure["id"])
-        return await _ask(task, "app_failure", node=task.id, begin=True)
+        return await _ask(task, "app_failure", node=task.id, begin=True, with_calls=True)
 
     async def _input_of(self, task: ClaimedTask, failed: str) -> Any:
         text = await _ask(task, "values_input", node=failed)

@@ -234,7 +234,7 @@ async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, 
         node = mesh.context.node
         deque(prepare_snapshot(node.replica.entry_store), maxlen=0)
         # As after an upgrade: the snapshots of 0.1.0 do not list such tasks.
-        node.replica.store.maybe_unapproved.clear()
+        node.replica.store.still_indexed.clear()
         backlog = Backlog(node.replica.store, enforcement=node.tasks.enforcement)
         assert list(backlog.ready(node.now().wall_ms)) == []
 
