@@ -1,6 +1,7 @@
 """The name of a `once` call is the same in each run, and two calls never share a result."""
 
 import itertools
+import json
 import subprocess
 import sys
 from contextlib import suppress
@@ -121,6 +122,20 @@ def test_a_second_account_is_not_skipped_in_silence(shop, word, paid):
     assert (shop.result(task)[-1], ledger) == (f"receipt of {paid[-1]}", paid)
 
 
+def test_a_second_account_is_not_skipped_after_the_first_was_paid_in_an_earlier_run(shop):
+    def handler(task):
+        for name in ("al", "bo"):
+            task.step(f"tool {name}", lambda it: Account(it, ledger).pay("A"), name)
+            task.sleep(20, name=f"after {name}")
+
+    ledger = []
+    shop.serve(handler, linger=0)
+    task = shop.order()
+    assert "another function or object" in shop.answer("repeat")
+    shop.result(task)
+    assert ledger == ["al", "bo"]
+
+
 def test_a_refund_does_not_get_the_result_of_its_charge(shop):
     def declared(function):
         return mesh.step(once=True, name="book {order}")(function)
@@ -150,39 +165,82 @@ def test_the_same_call_twice_in_a_run_is_made_once_without_a_question(shop):
 
 
 PROGRAM = """
-import sys
+import json, sys
 from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from enum import Enum
 
 import mesh
+
+IS_NEW = sys.argv[2] == "new"
+bank = []
 
 @dataclass
 class Order:
     id: int
 
-@mesh.step(once=True, name=sys.argv[2])
-def pay(order: Order) -> str:
-    print("paid")
-    return "receipt"
+class Row:
+    id = 17
+
+class Plan(Enum):
+    GOLD = 1
+
+def step(old, new=None):
+    @mesh.step(once=True, name=new if new and IS_NEW else old)
+    def pay(order) -> None:
+        bank.append(mesh.current_task().title)
+        if "lost" in bank[-1]:
+            raise ConnectionError
+    return pay
+
+class Account:
+    @mesh.step(once=True, name="pay {order}")
+    def pay(self, order: int) -> None:
+        bank.append(mesh.current_task().title)
+
+FORMS = {
+    "text": lambda _: step("pay {order}")("A-17"),
+    "values": lambda _: step("pay {order}")((17, date(2027, 1, 5), Decimal("1.50"), Plan.GOLD)),
+    "format": lambda _: step("pay {order:05d}")(17),
+    "attribute": lambda _: [step("pay {order.id}")(it) for it in (Row(), Order(18))],
+    "built": lambda task: task.step("pay 17", step("pay {order}"), 17),
+    "method": lambda _: Account().pay(17),
+    "dataclass": lambda _: step("pay {order}", "pay {order.id}")(Order(17)),
+    "dictionary": lambda _: step("pay {order}", "pay {order[id]}")({"id": 17}),
+    "address": lambda _: step("pay {order}", "pay {order.id}")(Row()),
+    "lost text": lambda _: step("pay {order}")("A-17"),
+    "lost dataclass": lambda _: step("pay {order}", "pay {order.id}")(Order(17)),
+    "lost address": lambda _: step("pay {order}", "pay {order.id}")(Row()),
+    "uncorrected": lambda _: step("pay {order}")(Order(17)),
+}
 
 def handler(task):
-    receipt = pay(Order(17))
+    FORMS[task.title](task)
     task.receive()
-    return receipt
 
 if __name__ == "__main__":
     with mesh.init(home=sys.argv[1]) as m:
-        task = m.create("Refund", key="refund")
-        if "id" in sys.argv[2]:
+        tasks = {name: m.create(name, key=name) for name in FORMS}
+        for task in tasks.values() if IS_NEW else ():
             m.send(task, "go on")
+        for question in m.questions() if IS_NEW else ():
+            m.answer(question, "no")
         m.serve(handler, under="/", replay=True, until_empty=True)
-        print(m.show(task).stage)
+        unfinished = [name for name, task in tasks.items() if m.show(task).stage != "done"]
+        print(json.dumps([bank, unfinished, len(m.questions())]))
 """
 
 
-def test_a_payment_that_the_last_release_has_named_by_its_object_is_not_repeated(tmp_path):
+def test_a_payment_that_the_last_release_has_begun_is_not_repeated_whatever_its_name(tmp_path):
     program = tmp_path / "refund.py"
     program.write_text(PROGRAM)
-    before = release_python(program, tmp_path / "home", "pay {order}", release=PEER)
-    words = [sys.executable, program, tmp_path / "home", "pay {order.id}"]
-    after = subprocess.check_output(words, text=True)
-    assert (before.split(), after.split()) == (["paid", "waiting"], ["done"])
+    paid, begun, _ = json.loads(release_python(program, tmp_path / "home", "old", release=PEER))
+    assert sorted(paid) == sorted([*begun, "attribute"])
+
+    after = subprocess.check_output([sys.executable, program, tmp_path / "home", "new"], text=True)
+    assert json.loads(after) == [
+        [],
+        ["address", "lost dataclass", "lost address", "uncorrected"],
+        4,
+    ]

@@ -26,6 +26,7 @@ _SECRET_NAME: Final = re.compile(
     r"api_?key|authorization|credential|passphrase|passw(?:or)?d|secret|token(?!s)", re.IGNORECASE
 )
 _NAMING_FIELD: Final = re.compile(r"id|name|owner|(?:[a-z]+_)*(?:account|customer|order|user)_id")
+_RECEIVER: Final = "self="
 _HIDDEN: Final = "***"
 _Mask = Callable[[str], str]
 
@@ -33,9 +34,21 @@ _Mask = Callable[[str], str]
 def call_text(function: str, receiver: object, arguments: Mapping[str, Any], mask: _Mask) -> str:
     """Return a call such as `pay(order="A-17", amount=30)`, without the secrets that are known."""
     shown = [f"{name}={_argument_text(name, value, mask)}" for name, value in arguments.items()]
-    if receiver is not None and not inspect.ismodule(receiver):
-        shown.insert(0, f"self={_receiver_text(receiver, mask)}")
+    if _is_shown(receiver):
+        shown.insert(0, _RECEIVER + _receiver_text(receiver, mask))
     return _shortened(f"{function}({', '.join(shown)})", _CHARACTERS_MAX)
+
+
+def names_other_receiver(call: str, receiver: object, mask: _Mask) -> bool:
+    """Whether the text of an earlier *call* shows another object than *receiver*."""
+    arguments = call.partition("(")[2]
+    if not (_is_shown(receiver) and arguments.startswith(_RECEIVER)):
+        return False
+    return not arguments.startswith(_RECEIVER + _receiver_text(receiver, mask))
+
+
+def _is_shown(receiver: object) -> bool:
+    return receiver is not None and not inspect.ismodule(receiver)
 
 
 def _receiver_text(receiver: object, mask: _Mask) -> str:
