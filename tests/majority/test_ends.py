@@ -156,3 +156,18 @@ def test_a_persons_other_result_from_the_minority_is_flagged(word, flags):
         app.cluster.heal()
         app.cluster.converge()
         assert [flag["code"] for flag in app.on("a").show(task.id).get("flags", ())] == flags
+
+
+def test_an_agent_whose_task_was_taken_over_cannot_deliver_after_the_heal():
+    """apache/tooling-trusted-releases 1451: a stale worker overwrote the newer one's result."""
+    with service() as app:
+        (task,) = app.add("c", "job")
+        m = app.on("c")
+        m.ask("ready", claim=True, under=SWARM)
+        app.cut("c")
+        app.serve("a", lambda task, node: app.work("judge", node, 20) or node)
+        app.until(lambda: app.calls, 35)
+        app.cluster.heal()
+        app.sleep(8)
+        as_an_agent(m, task.id)
+        assert app.on("a").result(task, 30) == "a"

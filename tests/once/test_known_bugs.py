@@ -1,12 +1,14 @@
 """What other tools have had reported. Each docstring names the project and its report."""
 
 import asyncio
+import contextvars
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import mesh
-from tests.once.shop import SWARM, Bank, Declined, open_shop
+from tests.once.shop import SWARM, Bank, Declined, open_shop, serve_app
 
 pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
@@ -195,3 +197,96 @@ def test_twenty_quick_retries_of_the_task_pay_once(shop):
     shop.result(shop.order())
 
     assert (len(runs), bank.count()) == (21, 1)
+
+
+class Transfers:
+    """An app whose *parent* has a child for each account. The parent fails until `is_mended`."""
+
+    def __init__(self, shop, parent, **options):
+        self.bank = Bank(**options)
+        self.is_mended = False
+        app = mesh.App("Pay")
+
+        @app.handler(retries=0)
+        def transfer(task: mesh.BlockingTask, account: str) -> None:
+            self.bank.pay(account, 1)
+
+        @app.handler(retries=0)
+        def settle(task: mesh.BlockingTask) -> None:
+            parent(task, transfer)
+            if not self.is_mended:
+                raise mesh.Fail("no printer")
+
+        serve_app(shop, app, jobs=4)
+        self.submit = lambda: shop.on("p", lambda m: settle.submit(m, None))
+
+
+@pytest.mark.parametrize("pause_s", [0, 40], ids=["running", "finished"])
+def test_a_child_that_outlives_its_failed_parent_is_known_after_a_fresh_start(shop, pause_s):
+    """temporal 3624 and 10639, and cadence 3914: a reset was refused, or waited for ever."""
+    app = Transfers(shop, lambda task, child: child.submit(task, "A"), after_s=30)
+    task = app.submit()
+    shop.await_stage(task, "failed")
+    shop.sleep(pause_s)
+    app.is_mended = True
+    shop.ask("redrive", node=task, fresh=True)
+
+    assert "a second time?" in shop.answer("no")
+    shop.result(task)
+    assert app.bank.count() == 1
+
+
+def test_a_fresh_start_does_not_take_the_children_of_another_parent_for_its_own(shop):
+    """temporal 7210."""
+    accounts = iter(["A", "B", "B"])
+    app = Transfers(shop, lambda task, child: child.run(task, next(accounts)))
+    first = app.submit()
+    shop.await_stage(first, "failed")
+    shop.await_stage(app.submit(), "failed")
+    app.is_mended = True
+    shop.ask("redrive", node=first, fresh=True)
+
+    shop.result(first)
+    assert (app.bank.count("A"), app.bank.count("B")) == (1, 2)
+
+
+def test_a_finished_parent_runs_again_from_a_step_and_asks_only_about_later_children(shop):
+    """hatchet 4043, and cadence-go-client 987: finished children were dispatched again."""
+
+    def parent(task, child):
+        child.run(task, "A")
+        task.step("check", int)
+        child.run(task, "B")
+
+    app = Transfers(shop, parent)
+    app.is_mended = True
+    task = app.submit()
+    shop.result(task)
+    shop.ask("redrive", node=task, from_step="check")
+
+    assert "'pay B' a second time?" in shop.answer("no")
+    shop.result(task)
+    assert app.bank.ledger == [("A", 1), ("B", 1)]
+
+
+def test_a_refund_that_on_failure_leaves_to_a_thread_is_not_lost_in_silence(shop):
+    """hoangdaochuz/booking 39."""
+    bank = Bank(after_s=5)
+    bank.errors.append((False, ConnectionError()))
+    app = mesh.App("Pay")
+
+    @app.handler(retries=0)
+    def book(task: mesh.BlockingTask) -> None:
+        raise mesh.Fail("sold out")
+
+    @book.on_failure
+    def undo(task: mesh.BlockingTask, _: None, failure: mesh.Failure) -> None:
+        pool = ThreadPoolExecutor(1)
+        pool.submit(contextvars.copy_context().run, bank.pay, "A", -1)
+        pool.shutdown(wait=False)
+        time.sleep(1)
+
+    serve_app(shop, app)
+    shop.on("p", lambda m: book.submit(m, None))
+    assert "outcome is unknown" in shop.answer("repeat")
+    shop.until(lambda: bank.ledger == [("A", -1)])

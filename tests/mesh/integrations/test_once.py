@@ -170,6 +170,37 @@ def test_a_durable_graphs_tool_is_not_repeated_after_an_error(desk, is_async):
     assert bank.ledger == [(17, 30)]
 
 
+def after_a_fresh_start(desk, bank, run_agent):
+    """The first call loses its reply, and the task fails later."""
+
+    def handler(task):
+        answer = run_agent(task)
+        if len(desk.questions) == 2:
+            raise mesh.Fail("no printer")
+        return answer
+
+    assert desk.run(handler, says=it_has_happened).stage == "failed"
+    desk.m.redrive(desk.task, fresh=True)
+    assert desk.run(handler, says=it_has_happened).stage == "done"
+    assert results(desk.m.result(desk.task)) == ["paid by hand"]
+    assert bank.ledger == [(17, 30)]
+    unknown, _, repeat = desk.questions
+    assert "outcome is unknown" in unknown and "a second time?" in repeat
+
+
+def test_a_tool_pays_once_through_an_unknown_outcome_and_a_fresh_start(framework, desk):
+    bank = Bank(ConnectionError("no reply"))
+    agent = framework(bank.tool(is_async=False))
+    after_a_fresh_start(desk, bank, handler_for(agent, plan(REFUND), is_async=False))
+
+
+def test_a_durable_graph_pays_once_through_an_unknown_outcome_and_a_fresh_start(desk):
+    pytest.importorskip("langgraph")
+    bank = Bank(ConnectionError("no reply"))
+    graph = durable_agent(bank.tool(is_async=False))
+    after_a_fresh_start(desk, bank, asking(graph, "invoke", plan(REFUND)))
+
+
 @pytest.mark.parametrize("entry", ["invoke", "ainvoke"])
 def test_a_node_that_runs_again_after_an_interrupt_pays_once(desk, entry):
     """LangGraph runs such a node from its start, as its reports 3126 and 6626 show."""
