@@ -94,7 +94,10 @@ class Worker:
         return drive(self._run(task, is_threaded=True).follow_program())
 
     def _run(self, task: Any, *, is_threaded: bool) -> Run:
-        return Run(self, task, f"{self._life}/{next(self._numbers)}", is_threaded=is_threaded)
+        return Run(self, task, self.next_name(), is_threaded=is_threaded)
+
+    def next_name(self) -> str:
+        return f"{self._life}/{next(self._numbers)}"
 
 
 class Run:

@@ -13,3 +13,5 @@ JOBS = 2
 HEARTBEAT_S = 3
 #: After a link returns, a node needs at most this long to learn what it has missed.
 CATCH_UP_S = 8
+#: Each fault, with the event that ends it. One that is listed twice is drawn twice as often.
+FAULTS = (("split", "heal"), ("split", "heal"), ("silence", "heal"), ("kill", "start"))

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from tests.judging.history import ALL
 from tests.search.acts import ACTS
 from tests.search.features import FEATURES
-from tests.search.layout import FOUNDER
+from tests.search.layout import FAULTS, FOUNDER
 from tests.search.programs import draw_program
 
 #: The `seed`, the `hosts` with their regions, `is_threaded`, the `tasks`, the `events`, and the
@@ -21,8 +21,6 @@ Event = dict[str, Any]
 
 #: The events fall into this many seconds.
 SPAN_S = 32
-#: Each fault, with the event that ends it. One that is listed twice is drawn twice as often.
-FAULTS = (("split", "heal"), ("split", "heal"), ("silence", "heal"), ("kill", "start"))
 
 
 class Size(NamedTuple):

@@ -46,6 +46,12 @@ def test_payments_below_a_majority_have_no_violation(first):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("more", [[], ["--only=Majority"]], ids=["founder", "majority"])
+def test_programs_that_pay_in_many_ways_have_no_violation(more):
+    search(155_001, 155_100, "--only=Orders", *more)
+
+
+@pytest.mark.slow
 def test_new_scenarios_have_no_violation(campaign):
     for seed in campaign():
         search(10 * seed, 10 * seed + 9)

@@ -66,9 +66,12 @@ class World:
         self.hosts_with_new_code: set[str] = set()
         #: How long the mesh runs before the scenario begins.
         self.warm_up_s = WARM_UP_S
+        #: An error in the log is no finding if it has one of these texts.
+        self.expected_errors = [PLANNED]
         self.frozen_hosts: set[str] = set()
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
-        self._stack = stack
+        #: What lasts as long as the world.
+        self.stack = stack
         self._lives: Counter[str] = Counter()
         self._ledgers_of_workers: dict[str, Ledger] = {}
         self._planned: set[str] = set()
@@ -158,7 +161,7 @@ class World:
         ledger = Ledger(self.ledger.folder, time.time).stamped(host=host, life=life)
         self._ledgers_of_workers[host] = ledger
         # The block's end unwinds the handlers, which is no part of the scenario.
-        self._stack.callback(ledger.close)
+        self.stack.callback(ledger.close)
         self.workers[host] = Worker(
             ledger, life, planned=self._planned, is_new=host in self.hosts_with_new_code
         )
@@ -168,14 +171,14 @@ class World:
         return f"{host}.{self._lives[host]}"
 
     def _note_logged_errors(self) -> None:
-        handler = _ErrorNotes(self.ledger)
+        handler = _ErrorNotes(self.ledger, self.expected_errors)
         logging.root.addHandler(handler)
-        self._stack.callback(logging.root.removeHandler, handler)
+        self.stack.callback(logging.root.removeHandler, handler)
 
     # People.
 
     def _connect(self, host: str) -> None:
-        session = self._stack.enter_context(self.cluster.connect(host))
+        session = self.stack.enter_context(self.cluster.connect(host))
         self.people[host] = Person(session, self.ledger.stamped(host=host), self._numbers)
 
     def is_awake(self, host: str) -> bool:
@@ -259,8 +262,9 @@ class World:
 class _ErrorNotes(logging.Handler):
     """Notes what the SDK logs as an error, apart from the failures that a program has planned."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: Ledger, expected: list[str]) -> None:
         super().__init__(logging.ERROR)
+        self._expected = expected
         self._ledger = ledger
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -268,5 +272,5 @@ class _ErrorNotes(logging.Handler):
         text = record.getMessage()
         if error:
             text += "".join(traceback.format_exception(error))[-1500:]
-        if PLANNED not in text:
+        if not any(it in text for it in self._expected):
             self._ledger.note("internal_error", log=record.name, error=text, count=1)
