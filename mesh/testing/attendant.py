@@ -9,6 +9,7 @@ from typing import Any, Final
 import anyio
 from attrs import evolve
 
+from capability.ids import WorknodeId
 from crdt.classes import frozen
 from mesh.api.embedded import Node
 from mesh.api.node_thread import NodeThread
@@ -19,10 +20,12 @@ from mesh.core.answers import NO, REPEAT
 from mesh.core.errors import UsageError
 from mesh.core.step_keys import OnceQuestion
 from mesh.features.agents.questions import open_threads
+from mesh.features.automation.runner import Runner
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
 from mesh.testing.virtual.turns import Turns
+from mesh.worknode.endings import Left, Rest
 from mesh.worknode.parts import current_part
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -106,7 +109,8 @@ class Attendant:
             running = {run.address for run in RUNNING.copy()}
             is_slow = self._turns is not None and self._task.id in running
             pause_s = min(1.1 * pause_s, _VIRTUAL_POLL_S_MAX) if is_slow else _POLL_S
-            if self._task.id not in tasks and self._task.id not in running:
+            has_ended = self._task.id not in tasks and self._task.id not in running
+            if has_ended and not await self._has_rest():
                 return await self._outcome()
             resting = {name: it for name, it in tasks.items() if name not in running}
             asking = [name for name, it in resting.items() if it.stage is Stage.NEEDS_ANSWER]
@@ -117,6 +121,17 @@ class Attendant:
             is_answered = not waiting.keys() >= set(asking)
             if waiting and not is_answered and waiting.keys() >= tasks.keys() - {self._task.id}:
                 await self._end_first_wait(waiting)
+
+    async def _has_rest(self) -> bool:
+        """Whether something is left of the ended task, such as its `on_failure`."""
+        rest = self._node.call(partial(_rest_of, self._task.id))
+        if rest is None:
+            return False
+        if rest.kind is Left.HOOK and self._node.call(
+            partial(_hasten_hook, rest.task, self._turns)
+        ):
+            await self._session.emit_event("time_skipped")
+        return True
 
     async def _outcome(self) -> Worknode:
         shown = await self._session.show(self._task)
@@ -219,6 +234,21 @@ async def _open_tasks(node: Node) -> dict[str, _OpenTask]:
             obstacle="" if obstacle is None else obstacle.why,
         )
     return found
+
+
+async def _rest_of(task: str, node: Node) -> Rest | None:
+    await node.settled()
+    return node.tasks.any_rest_of(resolve(node.replica, task), node.now().wall_ms)
+
+
+async def _hasten_hook(hook: WorknodeId, turns: Turns | None, node: Node) -> bool:
+    """Skip a second, unless *hook* exists. No trigger fires just after a start or a long leap."""
+    if node.replica.store.exists(hook):
+        return False
+    await _advance_clock(node.now().wall_ms + 1_000, turns, node)
+    if (runner := node.services.find(Runner)) is not None:
+        await runner.step()
+    return True
 
 
 async def _advance_clock(to_ms: int, turns: Turns | None, node: Node) -> None:

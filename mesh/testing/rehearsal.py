@@ -59,6 +59,7 @@ class _Script:
     input: Any
     title: str
     tenant: str | None
+    attach: Mapping[str, bytes]
     answer: Callable[[str], str | None]
     messages: list[Any]
     error: Callable[[], Exception] | None
@@ -91,6 +92,7 @@ def rehearsals(
     virtual: bool = False,
     renew_retries: bool = True,
     tenant: str | None = None,
+    attach: Mapping[str, bytes] | None = None,
 ) -> Iterator[Rehearsal]:
     """
     Yield a rehearsal without an interruption, and then one for each point that it has passed.
@@ -124,6 +126,7 @@ def rehearsals(
             advances with each wait, and `time.sleep` takes no time either.
         renew_retries: As for `serve`.
         tenant: For a handler of an app: the tenant of its task.
+        attach: The task's files: their bytes by name.
     """
     for each in (handler, *(workers or {}).values()):
         if not isinstance(each, DeclaredHandler):
@@ -139,6 +142,7 @@ def rehearsals(
         input=input,
         title=title,
         tenant=tenant,
+        attach=attach or {},
         answer=partial(_answer_to, answer),
         messages=list(messages),
         error=None if error is None else _error_factory(error),
@@ -268,6 +272,8 @@ class Rehearsal:
         handler = script.handler
         serve = partial(session.serve, patience=0, renew_retries=script.renew_retries)
         task, loop = await self._submit(session, serve)
+        for name, data in script.attach.items():
+            await session.attach(task, data=data, name=name)
         for message in script.messages:
             await session.send(task, message)
         interrupter = Interrupter(task.id, self._point, script.error() if script.error else None)

@@ -99,7 +99,7 @@ class Endings:
         seen = {changed}
         for task in updated:
             self._note_runs(task)
-            rest = self._first_rest(task, set())
+            rest = self.derive(task)
             if (before := self.rests.pop(task, None)) is not None:
                 self.unlink(before.task, task)
             others = set(self.dependants.get(task, ()))
@@ -113,6 +113,9 @@ class Endings:
             updated += sorted(others - seen)
             seen |= others
         return updated
+
+    def derive(self, task: WorknodeId) -> Rest | None:
+        return self._first_rest(task, set())
 
     def unlink(self, task: WorknodeId, dependant: WorknodeId) -> None:
         if task in self.dependants:

@@ -53,6 +53,10 @@ def lock_writes(task: WorknodeId, name: str | None) -> list[Write]:
     return [] if name is None else [SetRegister(task, NS_PLAIN, LOCK, name)]
 
 
+def has_lock(store: Store, task: WorknodeId, name: str) -> bool:
+    return store.value(task, NS_PLAIN, LOCK) == name
+
+
 def begun_hlc(store: Store, parts: Collection[WorknodeId]) -> int | None:
     """
     Return the timestamp of a task's first claim since it last ended.

@@ -36,4 +36,4 @@ def test_a_released_lander_follows_one_that_has_ended(tmp_path):
         work(old, "clone-old")
         wait_until(lambda: new.ok("show", later)["stage"] == "done")
         assert len(landed_titles(origin)) == 5
-        assert all(check["ok"] for check in new.ok("health") if check["check"] == "landing")
+        assert all(check["ok"] for check in new.ok("health") if check["check"] == "tasks")

@@ -117,7 +117,7 @@ def final_health(history: History) -> Findings:
     for health in history["final_health"]:
         for check, found in health["problems"]:
             # That check names flagged tasks, which do need a person.
-            if check != "landing":
+            if check != "tasks":
                 yield Finding(f"{health['host']} still says {check}: {found}")
     for alert in history["open_alert"]:
         yield Finding(f"an alert is still open: {alert['title']}")

@@ -31,6 +31,7 @@ from mesh.worknode.reading import read_fields, register
 from mesh.worknode.redaction import redacted
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import HOLDS, Step, TaskState, is_ok, token_of
+from mesh.worknode.tenants import swarm_of
 from mesh.worknode.text import id_text, iso, node_of
 from mesh.worknode.view import Views, WorknodeSummary
 
@@ -404,6 +405,8 @@ def _id_list(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
 
 
 def _marked_id(replica: Replica, task_id: WorknodeId) -> str:
-    """Return the short id of a task that blocks another, with "(failed)" added if it has failed."""
+    """Return the short id of a task that blocks another, with "(failed)" or a tenant's name."""
+    if swarm_of(replica.store, task_id) is not None:
+        return f"{short_id(replica, task_id)} (the tenant {title_of(replica, task_id):.64})"
     has_failed = read_fields(replica, task_id).register(*STATUS) == "failed"
     return short_id(replica, task_id) + (" (failed)" if has_failed else "")

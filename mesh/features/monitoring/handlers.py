@@ -47,7 +47,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     """Run every health check now."""
     results: list[CheckResult] = []
     folder = backup_folder_of(context.node)
-    # The check `landing` reads the index only if there is one.
+    # The check `tasks` reads the index only if there is one.
     with suppress(MeshError):
         await lagging_index(context.node)
     for check in CHECKS:

@@ -12,6 +12,8 @@ from attrs import astuple
 from mesh.features.monitoring.alerts import Problem, Subject
 
 FILE: Final = "open-alerts.json"
+#: The checks that had another name until 0.11.0.
+_RENAMED: Final = {"landing": "tasks"}
 
 
 def read_open_alerts(home: Path) -> dict[Subject, Problem]:
@@ -21,7 +23,9 @@ def read_open_alerts(home: Path) -> dict[Subject, Problem]:
         for row in json.loads((home / FILE).read_bytes()):
             match row:
                 case [str(check), str(subject), str(found), str(remedy), bool(told), str(topic), _]:
-                    problems[check, subject] = Problem(subject, found, remedy, told, topic)
+                    problems[_RENAMED.get(check, check), subject] = Problem(
+                        subject, found, remedy, told, topic
+                    )
     return problems
 
 

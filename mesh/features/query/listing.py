@@ -49,6 +49,7 @@ from mesh.worknode.fuzzy_match import (
     unaccented,
 )
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.locks import has_lock
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
@@ -56,6 +57,7 @@ from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.tenants import tenant_of
 from mesh.worknode.text import Json, id_bytes, id_text, to_json
 from mesh.worknode.view import (
     LazyView,
@@ -164,6 +166,8 @@ class Query:
     worker_version: str | None = None
     error: str | None = None
     handler: AnyOf = None
+    tenant: str | None = None
+    lock: str | None = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
@@ -434,7 +438,10 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
     has_stage_as_status = stage_filter(context, stage_words)
     is_in_batch = None if query.batch is None else partial(_is_in_batch, context, query.batch)
     has_last_run = last_run_filter(context, version=query.worker_version, error=query.error)
-    tests = [test for test in (is_in_stage, is_mine, is_in_batch, has_last_run) if test]
+    is_of_tenant = None if query.tenant is None else partial(_is_of_tenant, context, query.tenant)
+    is_locked = None if query.lock is None else partial(_has_lock, context, query.lock)
+    given = (is_in_stage, is_mine, is_in_batch, has_last_run, is_of_tenant, is_locked)
+    tests = [test for test in given if test]
     if not (statuses or names or tests):
         return None
 
@@ -455,6 +462,16 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
         return all(test(item) for test in tests)
 
     return matches
+
+
+def _is_of_tenant(context: Context, name: str, item: WorknodeId) -> bool:
+    replica = context.node.replica
+    tenant = tenant_of(replica.store, item)
+    return tenant is not None and tenant != item and title_of(replica, tenant) == name
+
+
+def _has_lock(context: Context, name: str, item: WorknodeId) -> bool:
+    return has_lock(context.node.replica.store, item, name)
 
 
 def _is_in_batch(context: Context, key: str, item: WorknodeId) -> bool:

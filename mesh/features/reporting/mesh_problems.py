@@ -28,7 +28,7 @@ from mesh.features.reporting.unserved_swarms import frozen_alerts, outage_alerts
 from mesh.features.reporting.waits import Found, Waits
 from mesh.operations.context import Context
 
-CheckName = Literal["workers", "landing", "services", "members", "clocks"]
+CheckName = Literal["workers", "tasks", "services", "members", "clocks"]
 
 
 @frozen
@@ -65,12 +65,12 @@ MESH_PROBLEMS: Final = (
     MeshProblem(missing_hosts, check=None, is_warning=True),
     MeshProblem(slowed_workers, check=None),
     MeshProblem(snoozing_tasks, check=None, is_warning=True),
-    MeshProblem(partial(setup_needed, code=SETUP_NEEDED), check="landing"),
+    MeshProblem(partial(setup_needed, code=SETUP_NEEDED), check="tasks"),
     MeshProblem(partial(setup_needed, code=SERVICE_FAILING), check="services", is_warning=True),
     # An alert would go to the channel that fails.
     MeshProblem(partial(setup_needed, code=CHANNEL_FAILING), check=None, is_warning=True),
-    MeshProblem(reused_tickets, check="landing"),
-    MeshProblem(late_machines, check="landing"),
+    MeshProblem(reused_tickets, check="tasks"),
+    MeshProblem(late_machines, check="tasks"),
     MeshProblem(still_members, check="members", is_warning=True),
     MeshProblem(wrong_clocks, check="clocks", is_warning=True),
 )

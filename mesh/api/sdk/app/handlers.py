@@ -362,21 +362,44 @@ class Handler(Generic[_I, _R]):
 
     @overload
     def cancel(
-        self, m: Session, /, tenant: str | None = None, *, reason: str | None = None
+        self,
+        m: Session,
+        /,
+        tenant: str | None = None,
+        *,
+        lock: str | None = None,
+        reason: str | None = None,
     ) -> _Soon[list[str]]: ...
     @overload
     def cancel(
-        self, m: Blocking, /, tenant: str | None = None, *, reason: str | None = None
+        self,
+        m: Blocking,
+        /,
+        tenant: str | None = None,
+        *,
+        lock: str | None = None,
+        reason: str | None = None,
     ) -> list[str]: ...
     def cancel(
-        self, m: Session | Blocking, /, tenant: str | None = None, *, reason: str | None = None
+        self,
+        m: Session | Blocking,
+        /,
+        tenant: str | None = None,
+        *,
+        lock: str | None = None,
+        reason: str | None = None,
     ) -> Any:
-        """Cancel its tasks that have not ended, or those of one *tenant*; return their ids."""
+        """Cancel its unfinished tasks, or those of a *tenant* or *lock*; return their ids."""
 
         async def cancel(session: Session) -> Any:
             under = await self.app.open(session)
             return await session.ask(
-                "app_cancel", under=under, handler=self.name, tenant=tenant, reason=reason
+                "app_cancel",
+                under=under,
+                handler=self.name,
+                tenant=tenant,
+                lock=lock,
+                reason=reason,
             )
 
         return in_session(m, cancel)

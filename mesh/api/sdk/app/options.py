@@ -50,14 +50,14 @@ class Options(Limits, total=False):
         tenant: The tenant of the new task; by default, that of the calling task.
         lock: The tasks of an app, or of a tenant, with the same lock run one at a time.
         under: Another parent within the app's swarm.
-        attach: Files that the task has before any worker starts.
+        attach: Files that the task has before any worker starts: paths, or bytes by name.
     """
 
     key: str | None
     tenant: str | None
     lock: str | None
     under: Named | None
-    attach: Iterable[str | Path] | str | Path
+    attach: Iterable[str | Path] | str | Path | Mapping[str, bytes]
 
 
 def refuse_unknown(options: Mapping[str, Any], known: Any) -> None:

@@ -9,8 +9,12 @@ own methods do, and otherwise that coroutine's result.
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+import shutil
+import tempfile
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.api.sdk.app.options import Limits, Options, fields_of_task, refuse_unknown
@@ -100,8 +104,26 @@ class Submission:
             "handler": handler.name,
             "tenant_budget": handler.options.get("tenant_budget", True),
         }
-        if files := absolute_paths(options.get("attach", ())):
+        attached = options.get("attach", ())
+        if files := absolute_paths(
+            self._saved(attached) if isinstance(attached, Mapping) else attached
+        ):
             self._arguments["attach"] = files
+
+    def _saved(self, contents: Mapping[Any, Any]) -> list[Path]:
+        """Write files for the node to read. They last as long as this call."""
+        for name, data in contents.items():
+            is_name = isinstance(name, str) and name not in {"", ".."} and Path(name).name == name
+            if not is_name or "\0" in name or not isinstance(data, bytes | bytearray | memoryview):
+                raise UsageError(
+                    f"invalid attachment {name!r:.60}",
+                    hint='map names without a folder to bytes, as in {"scan.pdf": data}',
+                )
+        folder = Path(tempfile.mkdtemp(prefix="mesh-"))
+        weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
+        for name, data in contents.items():
+            (folder / name).write_bytes(data)
+        return [folder / name for name in contents]
 
     def _packed(self, value: object, what: str = "the input") -> Packed:
         return self._handler.converters.input.pack(value, f"{what} of {self._handler.name}")

@@ -66,6 +66,8 @@ _UNSUPPORTED: Final = {
         "description",
         "stage",
         "handler",
+        "tenant",
+        "lock",
         "worker_version",
         "error",
         "brief",

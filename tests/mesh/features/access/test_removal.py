@@ -115,7 +115,7 @@ async def test_a_return_by_an_offline_grant_raises_an_alert(tmp_path):
         assert alert.startswith("contractor")
         (check,) = (check for check in CHECKS if check.name == "members")
         assert len(await check.probe(anna.node, "")) == 1
-        assert all(it["ok"] for it in await anna.do("health") if it["check"] == "landing")
+        assert all(it["ok"] for it in await anna.do("health") if it["check"] == "tasks")
         assert alert in anna.context.warnings
         await anna.do("revoke", who="contractor", yes=True)
         assert await still_members(anna) == []

@@ -138,12 +138,12 @@ async def test_a_queue_without_a_lander_is_troubled_as_a_whole(tmp_path, monkeyp
     async with mesh_of(tmp_path) as members:
         anna = members.anna
         tasks = [await delivered(anna, name) for name in "abc"]
-        assert not await problems(anna, "landing")
+        assert not await problems(anna, "tasks")
         await as_lander(anna, "wait", tasks[2], code="offline", message="away", needs_person=True)
         assert list(map(id_text, waits.troubled(anna.context))) == tasks[2:]
         monkeypatch.setattr(waits, "NO_LANDER_MS", 0)
         assert list(map(id_text, waits.troubled(anna.context))) == tasks
-        assert len(await problems(anna, "landing")) == 2
+        assert len(await problems(anna, "tasks")) == 2
 
 
 async def test_a_stack_is_read_in_linear_work(tmp_path, reads, monkeypatch):

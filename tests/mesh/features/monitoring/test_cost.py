@@ -46,7 +46,7 @@ async def test_checks_scrapes_and_notices_index_nothing(tmp_path, monkeypatch, t
         assert await Notifier(anna.node, lambda: settings).step(), "it looks again for the index"
         assert written == []
         await current_index(anna.node)
-        assert written and len(await problems(anna, "landing")) == 1
+        assert written and len(await problems(anna, "tasks")) == 1
 
 
 async def test_a_service_with_nothing_to_do_waits_for_a_change(tmp_path):

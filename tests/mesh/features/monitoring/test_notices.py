@@ -40,7 +40,7 @@ def clock(autojump_clock, monkeypatch):
     monkeypatch.setattr(trio.to_thread, "run_sync", _without_thread)
     monkeypatch.setattr(commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call))
     monkeypatch.setattr(nodes, "services", only_alerts)
-    checks = [one for one in CHECKS if one.name in {"landing", "questions"}]
+    checks = [one for one in CHECKS if one.name in {"tasks", "questions"}]
     monkeypatch.setattr(monitor, "CHECKS", checks)
     return autojump_clock
 
@@ -177,7 +177,7 @@ async def test_holds_and_incidents_become_notices_and_other_alerts_do_not(tmp_pa
         assert post["text"].count("pushed without a lander") == 2
         refusal = {"code": "credentials", "message": "Permission denied", "needs_person": True}
         await as_lander(team.member, "wait", await delivered(team.member, "third"), **refusal)
-        assert [post["check"] for post in await team.after(200)] == ["landing"]
+        assert [post["check"] for post in await team.after(200)] == ["tasks"]
 
 
 @pytest.mark.full

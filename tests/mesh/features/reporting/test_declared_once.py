@@ -47,7 +47,7 @@ async def test_a_new_flag_on_a_task_with_nothing_to_land_needs_a_person(tmp_path
         await anna.do("done", node=task)
         (cause,) = (await anna.do("report"))["causes"]
         assert cause["needs_person"] and [it["id"] for it in cause["tasks"]] == [task]
-        (problem,) = await problems(anna, "landing")
+        (problem,) = await problems(anna, "tasks")
         assert "a new incident" in problem["found"]
 
 

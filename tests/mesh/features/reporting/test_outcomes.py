@@ -99,9 +99,9 @@ async def test_work_that_should_not_be_on_the_target_needs_a_person_until_a_comm
             await accept(anna, task)
         (cause,) = (await anna.do("report"))["causes"]
         assert (cause["code"], cause["needs_person"], cause["count"]) == (code, True, 1)
-        assert len(await problems(anna, "landing")) == 1
+        assert len(await problems(anna, "tasks")) == 1
         await anna.do("comment", node=task, text="reverted")
-        assert await problems(anna, "landing") == []
+        assert await problems(anna, "tasks") == []
         assert [flag["code"] for flag in (await anna.do("show", node=task))["flags"]] == [code]
 
 

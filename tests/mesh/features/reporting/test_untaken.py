@@ -107,7 +107,7 @@ async def test_a_failing_service_and_channel_are_warnings_everywhere_until_they_
         channels.forget_others(anna.node, [url])
         assert await codes() == ["channel_failing", "service_failing"]
         results = {check["check"]: check["ok"] for check in await ben.do("health")}
-        assert results["landing"] and "services" not in results
+        assert results["tasks"] and "services" not in results
         warnings = await ben.do("warnings")
         assert len(warnings) == 2 and "s3cret" not in str(warnings)
         service.delete()

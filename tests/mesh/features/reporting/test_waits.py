@@ -30,7 +30,7 @@ from tests.mesh.features.reporting.explanations import assert_said
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-(LANDING,) = (check for check in CHECKS if check.name == "landing")
+(TASKS,) = (check for check in CHECKS if check.name == "tasks")
 REFUSAL = {"code": "credentials", "message": "Permission denied", "hint": "renew the key"}
 
 
@@ -41,14 +41,14 @@ async def test_a_refusal_is_one_cause_for_all_its_tasks_on_another_machine(tmp_p
         for task in tasks:
             await as_lander(anna, "wait", task, **REFUSAL, needs_person=True)
             await mesh.agree(anna, ben)
-            raised += alerts.update(LANDING, await LANDING.probe(ben.node, ""), 0)
+            raised += alerts.update(TASKS, await TASKS.probe(ben.node, ""), 0)
         assert len(raised) == 1
         await assert_said(ben, tasks[0], "Permission denied", "renew the key")
         assert [cause["count"] for cause in await ben.do("causes")] == [3]
         assert (len(await ben.do("inbox")), await ben.do("inbox")) == (1, [])
         for task in tasks:
             await land(anna, task)
-        assert await problems(anna, "landing") == []
+        assert await problems(anna, "tasks") == []
         assert "nothing needs a person" in query.report(await anna.do("report"))
 
 
@@ -57,7 +57,7 @@ async def test_an_outage_is_shown_but_raises_no_alert_at_first(tmp_path: Path) -
         task = await delivered(mesh.anna, "task")
         await as_lander(mesh.anna, "wait", task, code="offline", message="no route to the server")
         assert "waiting:\n  no route to the server" in query.report(await mesh.anna.do("report"))
-        assert (await problems(mesh.anna, "landing"), await mesh.anna.do("inbox")) == ([], [])
+        assert (await problems(mesh.anna, "tasks"), await mesh.anna.do("inbox")) == ([], [])
 
 
 async def test_a_missing_lander_is_named_also_by_the_worker_that_exits(tmp_path: Path) -> None:
@@ -72,14 +72,14 @@ async def test_a_failing_target_is_one_cause_with_or_without_tasks(tmp_path: Pat
     async with mesh_of(tmp_path) as mesh:
         anna, run = mesh.anna, {"repository": REPOSITORY, "branch": "main", "commit": BASE}
         await anna.do("landing_target_record", **run, command="make test", output="a\nFAILED b")
-        (problem,) = await problems(anna, "landing")
+        (problem,) = await problems(anna, "tasks")
         assert "main fails its check at bbbbbbbbbbbb (make test): FAILED b" in problem["found"]
         task = await delivered(anna, "task")
         await as_lander(anna, "wait", task, code="target_failing", message="main fails its check")
         assert [(c["code"], c["count"]) for c in await anna.do("causes")] == [("target_failing", 1)]
         assert "1 waiting; fails its check" in query.report(await anna.do("report", queue=True))
         await anna.do("landing_target_record", **run, command="make test", passed=True)
-        assert await problems(anna, "landing") == []
+        assert await problems(anna, "tasks") == []
 
 
 async def test_the_queue_shows_the_order_and_who_checks(tmp_path: Path) -> None:
