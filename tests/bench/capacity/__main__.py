@@ -4,9 +4,9 @@ Measure how many agents a mesh carries, with the traffic of real workers on an a
 For each version and mode, a worker's entries are recorded and then replayed with fresh ids: first
 into a home, as its history, and then to the running node, as the work of N other machines. Each has
 100 agents that finish a task a minute, and the node runs 20 with real workers. N grows until
-replication lag or the delay of local calls reaches one second (99th percentile), or the search
-index is ten seconds behind. The greatest N is then held for two minutes, and lowered until the node
-keeps up for that long.
+replication lag or the delay of local calls reaches one second (99th percentile), or until the
+search index is ten seconds behind, or a search waits that long. The greatest N is then held for two
+minutes, and lowered until the node keeps up for that long.
 
 Tasks are tiny in the modes `plain` and `land`. In `kilobyte`, which uses no git, each has a
 description and a result of that size. These three are tasks of `mesh work`, of which each other

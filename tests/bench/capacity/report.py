@@ -55,7 +55,7 @@ def tables(results: Results) -> str:
             f"{step.agents:,}{', held' * step.is_held}",
             _figure(step.entries_per_s),
             *(_figure(s, 1e3, " ms") for s in (step.lag_s, step.delay_s)),
-            *(_figure(s, unit=" s") for s in (step.index_s, step.copy_s)),
+            *(_figure(s, unit=" s") for s in (step.index_s, step.search_s, step.copy_s)),
             *(_figure(share, 100, "%") for share in (step.cpu, step.generator_cpu)),
             _figure(step.memory_bytes, 2**-20, " MiB"),
         )
@@ -68,7 +68,7 @@ def tables(results: Results) -> str:
     )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),
-        *("Index behind", "Copies behind", "CPU", "Generator CPU", "Memory"),
+        *("Index behind", "First search", "Copies behind", "CPU", "Generator CPU", "Memory"),
     )
     return f"{markdown(top, summary)}\n\n{markdown(header, details)}"
 

@@ -123,18 +123,22 @@ def _p99(values: Sequence[float]) -> float:
 
 
 def _indexed_tasks(node: Node) -> int:
-    """Count the tasks in the index file. A query would first bring it up to date."""
+    """Count the tasks that the index file has or holds. A query would first bring it up to date."""
+    held = " UNION SELECT id FROM held" if node.version == CURRENT else ""
+    query = f"SELECT count(*) FROM (SELECT id FROM item WHERE kind = 'task'{held})"
     with closing(
         sqlite3.connect(f"{(node.home / 'index.db').as_uri()}?mode=ro", uri=True)
     ) as index:
-        return index.execute("SELECT count(*) FROM item WHERE kind = 'task'").fetchone()[0]
+        return index.execute(query).fetchone()[0]
 
 
-def _catch_up(node: Node) -> int:
-    """Bring the index up to date, and return how many tasks it lacked."""
+def _catch_up(node: Node) -> tuple[int, float]:
+    """Search, and return how many tasks the index lacked, and how long the search took."""
     before = _indexed_tasks(node)
+    began_s = time.monotonic()
     node.ask("search", text="nosuchword")
-    return _indexed_tasks(node) - before
+    took_s = time.monotonic() - began_s
+    return _indexed_tasks(node) - before, took_s
 
 
 async def _step(
@@ -182,8 +186,9 @@ async def _step(
         generator_cpu=own_s / took_s,
         memory_bytes=rss_bytes(node.pid),
     )
-    lacking = await trio.to_thread.run_sync(_catch_up, node)
-    return evolve(result, index_s=lacking * TASK_S / (result.agents + local.jobs))
+    lacking, search_s = await trio.to_thread.run_sync(_catch_up, node)
+    index_s = lacking * TASK_S / (result.agents + local.jobs)
+    return evolve(result, index_s=index_s, search_s=search_s)
 
 
 @define

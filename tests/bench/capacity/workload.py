@@ -18,7 +18,7 @@ LOCAL_AGENTS: Final = 20
 SERVE: Final = "serve"
 #: The limit on replication lag and on the delay of local calls, at the 99th percentile.
 LAG_S_MAX: Final = 1.0
-#: The limit on how far the search index is behind.
+#: The limit on how far the search index is behind, and on the wait of the first search.
 INDEX_S_MAX: Final = 10.0
 #: The limit on how long a file has waited for the node's copy, in the mode `serve`.
 COPY_S_MAX: Final = 30.0
@@ -50,6 +50,7 @@ class Result:
             99th percentile.
         delay_s: From when a local task was due until the node had created it; 99th percentile.
         index_s: How many seconds of the load the search index lacked at the end.
+        search_s: How long a search then took, which first writes the rows of the held tasks.
         copy_s: For how long the oldest file that the node had yet to copy had waited by then.
         cpu: The share of one core that the node used.
         generator_cpu: The same for the process that plays the peers.
@@ -63,6 +64,7 @@ class Result:
     generator_cpu: float
     memory_bytes: int
     index_s: float = 0.0
+    search_s: float = 0.0
     copy_s: float = 0.0
     is_held: bool = False
 
@@ -77,7 +79,8 @@ class Result:
 
     @property
     def keeps_up(self) -> bool:
-        return self.worst_s < LAG_S_MAX and self.index_s < INDEX_S_MAX and self.copy_s < COPY_S_MAX
+        is_searchable = max(self.index_s, self.search_s) < INDEX_S_MAX
+        return self.worst_s < LAG_S_MAX and is_searchable and self.copy_s < COPY_S_MAX
 
 
 @frozen(kw_only=True)
