@@ -89,7 +89,7 @@ async def _play(aged: history.AgedHome, thread: NodeThread, counter: CallCounter
         return thread.call(_completed)
 
     async with trio.open_nursery() as nursery:
-        peers = Peers(aged, nursery, has_bursts=True)
+        peers = Peers(aged, nursery)
         await peers.connect(open_stream)
         await peers.grow(_MACHINES)
         before = await completed()

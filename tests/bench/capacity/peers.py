@@ -6,7 +6,7 @@ other links announce its entries; and the node relays everything once, to an obs
 measured there, so it includes the commit. The peers serve the files that the node wants to copy,
 confirm claims at once, and always report equal roots, so the node does no anti-entropy.
 
-Neighbours of this version are busy too, so they send their entries in bursts.
+The neighbours are busy too, so they send their entries in bursts.
 
 The recorded confirmations of a file usually arrive before the node would copy it. In the mode
 `serve`, they are left out for the files that placement gives to the node, which must copy them.
@@ -33,6 +33,7 @@ from mesh.core.version import SOFTWARE
 from mesh.engine import hello
 from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.broadcast import batches
+from mesh.gossip.bursts import BURST_MS
 from mesh.gossip.limits import HAVE_INTERVAL_MS, VIEW_MAX
 from mesh.gossip.messages import (
     Goodbye,
@@ -66,8 +67,7 @@ _PING_S: Final = 2.0
 _SOURCES: Final = VIEW_MAX - 1
 #: Entries that may be on their way while a new machine skips ahead.
 _SKIPPED_MAX: Final = 500
-#: `BURST_MS`, which cannot be imported beside an earlier release.
-_BURST_S: Final = 0.1
+_BURST_S: Final = BURST_MS / 1_000
 
 
 @define(eq=False)
@@ -121,7 +121,7 @@ class Peers:
         uncopied_s: When each file that the node has yet to copy was attached, by hash.
     """
 
-    def __init__(self, home: AgedHome, nursery: trio.Nursery, *, has_bursts: bool) -> None:
+    def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
         self._script, self._log = Script(home.recording), Log(home.mesh_id, PREFIX_BYTES)
         self._nursery, self._random = nursery, Random(SEED)
         self._authors = [Author(signer_of(n), leaf) for n, leaf in enumerate(home.grants)]
@@ -129,7 +129,6 @@ class Peers:
         self._numbers = {author.signer.public: n for n, author in enumerate(self._authors)}
         self._players: list[Player] = []
         self._links: list[_Link] = []
-        self._has_bursts = has_bursts
         self._gathered: dict[_Link, list[bytes]] = defaultdict(list)
         self._online = 0
         self._unannounced: dict[int, dict[int, int]] = defaultdict(dict)
@@ -164,8 +163,7 @@ class Peers:
             link.send(Relay(wanted=False, authors=keys))
             self._nursery.start_soon(self._announce, len(self._links), link)
             self._links.append(link)
-            if self._has_bursts:
-                self._nursery.start_soon(self._send_bursts, link)
+            self._nursery.start_soon(self._send_bursts, link)
         link = await self._shake_hands(await open_stream(), self._observer)
         self._nursery.start_soon(self._beat, self._observer, link)
         for source in self._links:
@@ -227,11 +225,7 @@ class Peers:
     def _write(self, player: Player, due_s: float) -> None:
         entry = player.write(wall_ms())
         number, encoded = self._numbers[entry.header.author], entry.encode()
-        link = self._links[number % _SOURCES]
-        if self._has_bursts:
-            self._gathered[link].append(encoded)
-        else:
-            link.send(Push((encoded,)))
+        self._gathered[self._links[number % _SOURCES]].append(encoded)
         self.due_s[encoded] = due_s
         self.written += 1
         # Of the two ends of a lazy link, only the first to get an entry announces it.

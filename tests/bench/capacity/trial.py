@@ -219,7 +219,7 @@ async def _steps(
     host, _, port = node.ask("status")["listen"][0].rpartition(":")
     steps: list[Result] = []
     async with trio.open_nursery() as nursery:
-        peers = Peers(aged, nursery, has_bursts=aged.version == CURRENT)
+        peers = Peers(aged, nursery)
         nursery.start_soon(local.feed)
         await trio.to_thread.run_sync(wait_until, local.have_started, "the workers' first tasks")
         await peers.connect(partial(trio.open_tcp_stream, host, int(port)))

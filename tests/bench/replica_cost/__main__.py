@@ -62,8 +62,7 @@ def compare(
     with ExitStack() as stack:
         for number, (name, variant) in enumerate(variants.items()):
             home = evolve(aged, path=shutil.copytree(aged.path, folder / f"home-{number}"))
-            own_load = load._replace(has_bursts=variant.version == CURRENT)
-            (job := folder / f"{number}.pickle").write_bytes(pickle.dumps((home, own_load)))
+            (job := folder / f"{number}.pickle").write_bytes(pickle.dumps((home, load)))
             command = [variant.python, "-m", "tests.bench.replica_cost.clock", str(job)]
             variables = environment(variant.version) | {"PYTHONHASHSEED": "1"}
             process = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)

@@ -44,14 +44,12 @@ class Load(NamedTuple):
         machines: The other machines, which work for `seconds`.
         slow: The node's seconds per second of CPU time.
         agents: The node's own agents, which each finish a task a minute.
-        has_bursts: Whether the neighbours gather entries, as this version's do.
     """
 
     machines: int
     seconds: float
     slow: float
     agents: int = 0
-    has_bursts: bool = False
     is_profiled: bool = False
 
 
@@ -123,7 +121,7 @@ async def _play(peers: Peers, load: Load, work: Callable[[], Awaitable[None]]) -
 async def _measure(clock: CpuClock, aged: AgedHome, load: Load, port: int) -> Cost:
     home, delays_s = aged.path, list[float]()
     async with trio.open_nursery() as nursery:
-        peers = Peers(aged, nursery, has_bursts=load.has_bursts)
+        peers = Peers(aged, nursery)
         await peers.connect(partial(trio.open_tcp_stream, "127.0.0.1", port))
         await peers.grow(load.machines)
         project = (await _ask(home, "create", title="Local", kind="project"))["id"]
