@@ -9,6 +9,7 @@ import click
 
 from cli.app import App
 from cli.commands.manual import find_page
+from cli.commands.signatures import expand
 from cli.group import COMMANDS, write_commands
 from cli.parsing.options import command
 from mesh.core.errors import NotFound, UsageError
@@ -37,7 +38,7 @@ def help_(
     if page is not None:
         if topic is not None or show_all:
             raise UsageError("--page takes neither a topic nor --all", hint="omit one of them")
-        text = find_page(page).read_text(encoding="utf-8").rstrip()
+        text = expand(find_page(page).read_text(encoding="utf-8")).rstrip()
         app.done({"help": text}, text)
         return
     if show_all:

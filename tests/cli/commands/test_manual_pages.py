@@ -1,9 +1,11 @@
 """`mesh help --page` prints the pages that messages and help refer to."""
 
+import ast
 import re
 
 import pytest
 
+import mesh
 from cli.app import App
 from cli.commands import manual
 from cli.group import run
@@ -17,6 +19,24 @@ def test_a_page_is_found_by_its_name_its_path_or_a_link(name, capsys):
     assert run(App(), ["help", "--page", name]) == 0
     page = manual.FOLDER / "reference/tasks/queries.md"
     assert capsys.readouterr().out == page.read_text()
+
+
+def test_the_python_reference_has_signatures_in_place_of_directives(capsys):
+    assert run(App(), ["help", "--page", "python"]) == 0
+    page = capsys.readouterr().out
+    blocks = re.findall(r"(?ms)^```python\n(.*?)^```", page)
+    defined = {getattr(it, "name", ""): it for block in blocks for it in ast.parse(block).body}
+    session, handler = (
+        {it.name: it.args for it in defined[name].body if hasattr(it, "args")}
+        for name in ("Session", "Handler")
+    )
+
+    assert ":::" not in page
+    assert set(mesh.__all__) - {"JsonValue"} <= set(defined)
+    assert "set_budget" in session, "an inherited method"
+    assert "perform" not in session, "a hidden method"
+    assert [it.arg for it in handler["submit"].posonlyargs] == ["by", "value"]
+    assert {"key", "tenant", "timeout"} <= {it.arg for it in handler["submit"].kwonlyargs}
 
 
 @pytest.mark.parametrize("name", ["", "ueries", "*", "../README.md"])
