@@ -126,9 +126,9 @@ _COMMON: Final = {
     "Run coding agents in your repository": ("setup", "create", "work", "report"),
     "Follow and steer any work": (
         *("list", "show", "why", "ui", "review"),
-        *("questions", "answer", "redrive", "budget", "pause", "cancel"),
+        *("questions", "budget", "pause", "cancel"),
     ),
-    "Run machines": ("init", "invite", "join", "up", "status"),
+    "Run machines": ("init", "invite", "join", "up", "status", "steal", "sim"),
 }
 
 
@@ -190,7 +190,7 @@ class _Commands(click.Group):
 @pass_app
 def mesh(_: App) -> None:
     """
-    Share tasks among agents and people on many machines, without a server.
+    Share tasks among agents and people in a peer-to-peer mesh of machines.
 
     \b
     For Python programs, read `mesh help --page python-swarm` or `run-a-batch`.

@@ -23,6 +23,7 @@ def test_the_top_level_help_fits_on_a_screen(
     text = capsys.readouterr().out
     assert len(text.splitlines()) <= SCREEN_LINES
     assert {"init", "create", "work", "why", "pause", "cancel", "budget"} <= set(listed(text))
+    assert {"join", "steal", "sim"} <= set(listed(text))
     assert listed(text)[:4] == ["setup", "create", "work", "report"]
     top = text.partition("Options:")[0]
     assert "Python programs" in top and "coding agents" in top
