@@ -10,7 +10,16 @@ from mesh.core.errors import NotFound, UsageError
 #: The manual is beside the packages, both in a clone and in an installed wheel.
 FOLDER: Final = Path(__file__).parents[2] / "docs"
 #: Released pages that have been merged into others, whose names still work.
-MERGED: Final = {"development/literature.md": "development/decisions.md"}
+MERGED: Final = {
+    "development/literature.md": "development/decisions.md",
+    "guides/call-tools.md": "guides/resume-and-approve.md",
+    "guides/run-a-fleet.md": "guides/join-machines.md",
+    "reference/python/deployments.md": "reference/python/steps.md",
+    "reference/python/once.md": "reference/python/steps.md",
+    "reference/python/restarts.md": "reference/python/waiting.md",
+    "reference/python/signals.md": "reference/python/failures.md",
+    "reference/tasks/majority.md": "reference/tasks/splits.md",
+}
 
 
 def find_page(name: str) -> Path:

@@ -23,10 +23,10 @@ def test_the_commands_name_the_hosts_and_replace_those_that_are_lost():
     def run(line):
         return run_command(app.cluster.home("a"), *shlex.split(line, comments=True)[1:])[0]
 
-    page = "reference/tasks/majority.md"
-    *forgetting, naming = block(page, "## Changing the hosts").splitlines()
+    page = "reference/tasks/splits.md"
+    *forgetting, naming = block(page, "### Changing the hosts").splitlines()
     with service(hosts="") as app:
-        assert run(block(page, None)) == 0
+        assert run(block(page, "## A majority of hosts")) == 0
         assert run(forgetting[0]) == 5
         app.serve("a", app.one_step(1))
         for node in "bc":
@@ -45,7 +45,7 @@ def test_the_commands_name_the_hosts_and_replace_those_that_are_lost():
 
 @pytest.mark.parametrize("fault", ["a split before", "a split during", "a death during"])
 def test_a_task_with_a_key_pays_once_although_both_sides_create_it(fault):
-    source = block("reference/tasks/tasks.md", "### Tasks with a key")
+    source = block("reference/tasks/splits.md", "### Tasks with a key")
 
     def program(m, node):
         def transfer(order, amount):

@@ -300,7 +300,8 @@ def test_the_manuals_payment(shop, error, answers, result, payments):
     app = mesh.App("Desk")
     bank = SimpleNamespace(transfer=transfer)
     names = {"mesh": mesh, "app": app, "bank": bank, "CardDeclined": Declined}
-    exec(page("reference/python/once.md").split("```")[1].removeprefix("python"), names)
+    section = page("reference/python/steps.md", "## Steps that run at most once")
+    exec(section.split("```")[1].removeprefix("python"), names)
     serve_app(shop, app)
     tasks = shop.on("p", lambda m: [names["complaint"].submit(m, "A") for _ in range(2)])
     for answer in answers:

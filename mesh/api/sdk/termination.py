@@ -1,5 +1,5 @@
 """
-SIGTERM as an orderly end of every `serve`. The manual has the rule as a table, in `signals.md`.
+SIGTERM as an orderly end of every `serve`. `test_signal_table.py` has the rule as a table.
 
 The SDK *borrows* the signal while it needs to handle it, and then gives back the action that it has
 found. At any other time the signal acts as it would without the SDK, even during a long call of C
@@ -330,7 +330,7 @@ class _Termination(Termination):
         time.sleep(EXIT_S_MAX)
         log_warning(
             f"SIGTERM: the program has not exited within {EXIT_S_MAX:g} s, so it is ended now; "
-            "have it stop its other threads, and see: mesh help --page signals"
+            "have it stop its other threads, and see: mesh help --page failures"
         )
         self._end_process()
 

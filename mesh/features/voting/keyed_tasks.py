@@ -31,7 +31,7 @@ def _refusal(replica: Replica, owner: WorknodeId, task: str) -> NotExclusive:
         f"{task} cannot be exclusive, so it could run twice despite exclusive=always on "
         f"{short_id(replica, owner)}",
         hint="use a swarm without that setting, and pay in a `once` step; "
-        "see: mesh help --page tasks",
+        "see: mesh help --page splits",
     )
 
 
@@ -70,5 +70,5 @@ def why_not_exclusive(replica: Replica, task: WorknodeId) -> str | None:
         return None
     setting = f"exclusive=always on {short_id(replica, owner)}"
     if store.origins[task].key_class == CLASS_SHARED:
-        return f"{setting} does not cover a task with a key; see: mesh help --page tasks"
+        return f"{setting} does not cover a task with a key; see: mesh help --page splits"
     return f"{setting} did not apply when the task was created"

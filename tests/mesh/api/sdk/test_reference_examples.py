@@ -1,4 +1,4 @@
-"""The short examples in docs/reference/python/ do what their comments say."""
+"""The short examples in docs/reference/python/ and in cases.md do what their comments say."""
 
 import asyncio
 import itertools
@@ -14,13 +14,13 @@ import pytest
 
 import mesh
 from mesh.testing import Cluster, RehearsalFailed, rehearsals
-from tests import manual
+from tests.mesh.api.sdk.pages import with_cases
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 
 def example(page, marker):
-    text = manual.page(f"reference/python/{page}.md")
+    text = with_cases(page)
     [code] = (it for it in re.findall(r"(?s)```python\n(.*?)```", text) if marker in it)
     return code
 

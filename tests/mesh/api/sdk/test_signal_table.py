@@ -1,4 +1,17 @@
-"""A real program does what each cell of the manual's table for SIGTERM says."""
+"""
+A real program does what each cell of the table for SIGTERM says.
+
+A row is a loop and its thread. A column is the program's own handler: none; one that is set before
+or after the session opens; a later one that calls the one it has replaced; or one in C. The last
+two columns are for processes without a handler. A cell lists what happens, in order:
+
+    finish   No new task is taken. The running ones go on, under `serve` for its grace.
+    release  No new task is taken. The running ones are interrupted and released.
+    exit     Once every `serve` has ended, the main thread raises `SystemExit(143)`.
+    die      The process ends at once, and leaves no block.
+    handler  The program's handler runs.
+    stay     The program must end by itself. A second signal ends it at once.
+"""
 
 import os
 import signal
@@ -10,24 +23,78 @@ from pathlib import Path
 import pytest
 
 from mesh.core.limits import SIGNAL_ECHO_S
-from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.serving import stages
 from tests.namespaces import FIRST_PROCESS, first_process_of, needs_namespaces
 from tests.waiting import WAIT_S_MAX, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
-PAGE = ROOT / "docs/reference/python/signals.md"
 PROGRAM = Path(__file__).with_name("signalled_program.py")
+COLUMNS = ("None", "Earlier", "Later", "Chained", "In C", "Process 1", "A fork")
+TABLE = {
+    ("serve", "Main"): (
+        "finish, exit",
+        "handler",
+        "handler",
+        "handler, finish, exit",
+        "finish, exit, handler",
+        "finish, exit",
+        "die",
+    ),
+    ("serve", "Other"): (
+        "finish, exit",
+        "handler",
+        "handler",
+        "handler, finish, stay",
+        "finish, exit, handler",
+        "finish, exit",
+        "die",
+    ),
+    ("serve with grace=0", "Main"): (
+        "release, exit",
+        "handler",
+        "handler",
+        "handler, release, exit",
+        "release, exit, handler",
+        "release, exit",
+        "die",
+    ),
+    ("serve with grace=0", "Other"): (
+        "die",
+        "handler",
+        "handler",
+        "handler, release, stay",
+        "handler",
+        "die",
+        "die",
+    ),
+    ("work()", "Main"): (
+        "die",
+        "handler",
+        "handler",
+        "handler, finish, exit",
+        "handler",
+        "die",
+        "die",
+    ),
+    ("work()", "Other"): (
+        "die",
+        "handler",
+        "handler",
+        "handler, finish, stay",
+        "handler",
+        "die",
+        "die",
+    ),
+    ("No loop", "Main"): ("die", "handler", "handler", "handler, stay", "handler", "die", "die"),
+}
 
 
 def cells():
     """Yield the call, the thread, the column and the words of each cell."""
-    table = PAGE.read_text().split("\n\n| Call ")[1].partition("\n\n")[0]
-    header, _, *rows = (line.strip("| ").split(" | ") for line in table.splitlines())
-    for call, thread, *texts in rows:
-        for column, text in zip(header[1:], texts, strict=True):
-            yield call.replace("`", ""), thread, column, text.split(", ")
+    for (call, thread), texts in TABLE.items():
+        for column, text in zip(COLUMNS, texts, strict=True):
+            yield call, thread, column, text.split(", ")
 
 
 def cases():

@@ -8,11 +8,11 @@ import time
 import pytest
 
 from mesh.testing import Cluster, rehearsals
-from tests import manual
+from tests.mesh.api.sdk.pages import with_cases
 from tests.mesh.api.sdk.streams import Page
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
-PAGE = manual.page("reference/python/waiting.md")
+PAGE = with_cases("waiting")
 
 
 class Shop:
