@@ -77,11 +77,14 @@ def test_the_guide_to_files_runs(reader: Reader) -> None:
 
 def test_the_readme_lands_a_task_and_shows_the_uses_of_several_machines(reader: Reader) -> None:
     origin, page = reader.make_shop(), (ROOT / "README.md").read_text()
-    reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[1]))
+    reader.type_in_shop(re.sub(r"(?m)^cd .*\n", "", BLOCK.findall(page)[1]))
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
 
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
-    join, invite, create, steal, up = re.findall(r"`(mesh [^`]+)`", uses)
+    # A join without a ticket needs mDNS, and the simulation runs in the test of its guide.
+    ask, approve, invite, join, create, up, steal, sim = re.findall(r"`(mesh [^`]+)`", uses)
+    assert (ask, approve) == ("mesh join", "mesh approve")
+    assert f"$ {sim}\n" in manual.page("guides/simulate-partitions.md")
     reader.type(invite)
     reader.type(f"# On the second machine\n{join}\nmesh down\n{create}\n{up}\n{steal}")
     converge(reader.second, reader.first)

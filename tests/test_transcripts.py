@@ -20,8 +20,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
         "look-after-a-node",
         "resume-and-approve",
         "run-a-batch",
-        "replace-a-host",
-        "run-a-fleet",
+        "run-on-three-hosts",
         "serve-many-customers",
         "steal-work",
         "work-offline",
@@ -29,6 +28,11 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
 )
 def test_the_guide_prints_what_it_shows(name, tmp_path):
     follow(manual.page(f"guides/{name}.md"), tmp_path)
+
+
+def test_the_payments_print_what_their_guide_shows(tmp_path):
+    on_loopback = 'home="desk", listen=[("127.0.0.1", 0)], mdns=False'
+    follow(manual.page("guides/pay-once.md").replace('home="desk"', on_loopback), tmp_path)
 
 
 def test_the_simulations_print_what_their_guide_shows(tmp_path):

@@ -19,6 +19,7 @@ from attrs import frozen
 
 from tests.apps.typed_program import PROGRAM
 from tests.cli.machine import LOOPBACK_ONLY
+from tests.mesh.api.sdk.pages import block
 
 pytestmark = pytest.mark.full
 
@@ -155,8 +156,9 @@ def test_the_library_examples_print_what_they_say(installed: Environment) -> Non
 
 
 def paste_from_readme(installed: Environment) -> None:
-    """Save the README's programs as they are, and keep their nodes off the network."""
+    """Save the README's program and the one it links to, and keep their nodes off the network."""
     programs = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())
+    programs.append(block("guides/pay-once.md", "refunds.py"))
     names = [program.partition("\n")[0].removeprefix("# ") for program in programs]
     assert names == ["swarm.py", "refunds.py"], "each program needs a test below"
     for name, program in zip(names, programs, strict=True):
@@ -252,8 +254,7 @@ def test_a_type_checker_finds_exactly_the_mistakes_in_an_app(
     lines = PROGRAM.splitlines()
     (project / "wrong.py").write_text(PROGRAM)
     (project / "right.py").write_text("\n".join(it for it in lines if not it.endswith("# wrong")))
-    [service] = re.findall(r"(?s)```python\n(# refunds.py.*?)```", (ROOT / "README.md").read_text())
-    (project / "readme.py").write_text(service)
+    (project / "readme.py").write_text(block("guides/pay-once.md", "refunds.py"))
     (project / "pyrightconfig.json").write_text('{"typeCheckingMode": "strict"}')
     programs = ["right.py", "wrong.py", "readme.py"]
     command = [*checker_command(checker, installed.folder / "bin/python"), *programs]

@@ -95,7 +95,7 @@ def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
         )
         return python("-c", program, env={**os.environ, "MESH_HOME": str(cluster.home(name))})
 
-    (tmp_path / "support.py").write_text(block("guides/call-tools.md", "support.py"))
+    (tmp_path / "support.py").write_text(block("guides/resume-and-approve.md", "support.py"))
     (tmp_path / "shop.py").write_text(SHOP)
     approved = []
     with (
@@ -163,7 +163,7 @@ def test_the_readmes_swarm_survives_a_killed_machine(tmp_path, killed):
 
 def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
     for name in ("support.py", "shop.py"):
-        (tmp_path / name).write_text(block("guides/call-tools.md", name))
+        (tmp_path / name).write_text(block("guides/resume-and-approve.md", name))
     program = ON_LOOPBACK + "import runpy; runpy.run_path('support.py', run_name='__main__')"
     with provider(scripted) as mock:
         monkeypatch.setenv("OPENAI_BASE_URL", f"{mock.url}/v1")

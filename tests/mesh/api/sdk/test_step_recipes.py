@@ -12,6 +12,7 @@ import pytest
 
 from mesh.testing import Cluster, RehearsalFailed, rehearsals
 from tests import manual
+from tests.mesh.api.sdk.pages import with_cases
 from tests.mesh.api.sdk.provider import provider
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
@@ -19,7 +20,8 @@ STEPS = "reference/python/steps.md"
 
 
 def code_of(page, marker):
-    blocks = re.findall(r"```python\n(.*?)```", manual.page(page), re.DOTALL)
+    text = with_cases("steps") if page == STEPS else manual.page(page)
+    blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     return next(block for block in blocks if marker in block)
 
 
@@ -320,7 +322,7 @@ def test_the_agent_with_tools_raises_no_alarm(shop, monkeypatch):
         return {"tool_calls": [{"id": f"call_{turn}", "type": "function", "function": function}]}
 
     shop.TOOLS = []
-    support = defined(code_of("guides/call-tools.md", "# support.py")).support
+    support = defined(code_of("guides/resume-and-approve.md", "# support.py")).support
     with provider(reply) as model:
         monkeypatch.setenv("OPENAI_BASE_URL", f"{model.url}/v1")
         monkeypatch.setenv("OPENAI_API_KEY", "dummy")

@@ -49,10 +49,8 @@ def chat(monkeypatch):
     monkeypatch.setitem(sys.modules, "chat", SimpleNamespace(model=model))
     exec(re.search(r"(?s)# stoppable\.py\n(.*?)```", PAGE)[1], recipe := {})
     with Cluster(["web", "worker"], virtual=True) as cluster, cluster.connect("web") as m:
-        task = m.create("Chat")
-        cluster.start(
-            "worker", lambda m: m.serve(recipe["chat"], under="/", replay=True, linger="10s")
-        )
+        task = recipe["chat"].submit(m, None)
+        cluster.start("worker", recipe["app"].serve)
         page = Page()
         reader = threading.Thread(target=page.read, args=[m, task])
         reader.start()
@@ -84,6 +82,13 @@ def test_a_stop_keeps_the_text_so_far_and_a_late_one_does_nothing(chat):
 
     assert chat.end() == [3, 10]
     assert chat.model.requests == ["a", "b"]
+
+
+def test_a_question_may_be_repeated(chat):
+    chat.say("a", 30)
+    chat.say("a", 30)
+
+    assert chat.end() == [10, 10]
 
 
 def test_a_stop_ends_a_request_that_hangs(chat):
