@@ -6,7 +6,6 @@ To use it from a shell, as root: python -m tests.acceptance.internet
 
 from __future__ import annotations
 
-import re
 import shlex
 import signal
 import subprocess
@@ -28,7 +27,7 @@ NAME = "relay.example.org"
 PUBLIC, PUBLIC_IPV6 = "203.0.113", "2001:db8::"
 PROXY_PORT, PROXY_LOGIN = 3128, "ann:s3cret"
 NGINX, TINYPROXY = "/usr/sbin/nginx", "/usr/bin/tinyproxy"
-GUIDE = REPOSITORY / "docs/reference/operations/networking.md"
+NGINX_SERVER = REPOSITORY / "examples/relay/relay.conf"
 KINDS = {
     "vm": f"a public address in each family, and the name {NAME}",
     "cloud": "a private address, to which its provider maps a public one",
@@ -121,7 +120,7 @@ class Internet:
         wait_until(lambda: subprocess.check_output(words), f"port {port}", within_s=30)
 
     def start_nginx(self) -> Path:
-        """Run the guide's configuration on `vm`, and return its private certificate."""
+        """Run the example's configuration on `vm`, and return its private certificate."""
         folder = self.folder / "nginx"
         folder.mkdir()
         certificate = folder / "fullchain.pem"
@@ -131,8 +130,7 @@ class Internet:
             *("-addext", f"subjectAltName=DNS:{NAME}"),
             *("-keyout", str(folder / "privkey.pem"), "-out", str(certificate)),
         )
-        (server,) = re.findall(r"```nginx\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-        server = server.replace(f"/etc/letsencrypt/live/{NAME}", str(folder))
+        server = NGINX_SERVER.read_text().replace(f"/etc/letsencrypt/live/{NAME}", str(folder))
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
         paths = "".join(f"{kind}_temp_path {folder}/{kind};\n" for kind in kinds)
         (folder / "nginx.conf").write_text(
@@ -189,9 +187,7 @@ def _script(hosts: list[Host]) -> str:
 
 
 @click.command()
-@click.option(
-    "--nginx", is_flag=True, help="Run the guide's nginx on vm, with a trusted certificate."
-)
+@click.option("--nginx", is_flag=True, help="Run nginx on vm, with a trusted certificate.")
 def main(*, nginx: bool) -> None:
     """Build one machine of each kind, and keep them until this process is ended."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -1,4 +1,4 @@
-"""The manual's runner script: many machines share a ticket while its inviter is off."""
+"""The example's runner script: many machines share a ticket while its inviter is off."""
 
 import os
 import signal
@@ -13,7 +13,7 @@ import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.killing import kill
-from tests.reader import BLOCK, Reader
+from tests.reader import Reader
 from tests.released.mixed import converge
 from tests.tiers import tiered
 
@@ -44,8 +44,7 @@ class Fleet:
         ).stdout
         converge(self.inviter, self.keeper)
         self.inviter.ok("down")
-        blocks = BLOCK.findall((ROOT / "docs/reference/operations/running.md").read_text())
-        (script,) = (block for block in blocks if block.startswith("#!"))
+        script = (ROOT / "examples/fleet/runner.sh").read_text()
         (folder / "runner.sh").write_text(script.replace("--listen :0", " ".join(LOOPBACK_ONLY)))
 
     def add(self, name):
