@@ -1,4 +1,10 @@
-"""Other people's data, which is not in the repository. `docs/development/testing.md` lists it."""
+"""
+Other people's data, which is not in the repository. `MESH_TEST_DATA` names its folder.
+
+- `vectors/noise_xx_snow.json`: the published Noise vectors of https://github.com/mcginty/snow.
+- `tracker/small.jsonl` and `tracker/medium.jsonl`: real exports of beads.
+- `claude-flow/`: stores of Claude Flow.
+"""
 
 import os
 from pathlib import Path

@@ -4,6 +4,9 @@ Consensus registers: the fields whose values a group of voters decides.
 A change is a compare-and-set: it names the decision that its author last saw. The first change to
 name a decision succeeds, and the others are told the current value. All voters apply the same
 changes in the same order, and so reach the same result.
+
+Anyone may publish a decision's certificate. So unlike a lock, a field cannot be left stuck by a
+writer that dies.
 """
 
 from __future__ import annotations

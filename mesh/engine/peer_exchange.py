@@ -4,6 +4,8 @@ Peer exchange: nodes share the listen addresses of their other peers.
 Without it, two nodes that joined through the same member could not connect while that member is
 offline. A node forwards the addresses from each peer's hello. The receiver accepts them only for
 current members and treats them as hints: the node that answers must prove that it owns the key.
+
+Addresses are not logged, since they change too often to be worth an entry.
 """
 
 from __future__ import annotations

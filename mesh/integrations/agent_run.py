@@ -11,6 +11,9 @@ The steps' names are stored data:
 
 The beginning is numbered and checked like any step, which tells an agent's runs apart. The other
 names are unique, so the framework may call those steps from any task or thread, in any order.
+
+The run is not itself a step, since its result has no JSON form, and a stream cannot be enclosed in
+a function.
 """
 
 from __future__ import annotations

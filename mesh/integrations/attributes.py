@@ -3,6 +3,9 @@ Leaves out the attributes of dataclasses with which a step would exceed its limi
 
 Fields are always kept. Only the other attributes are left out, since a later run often never reads
 them.
+
+Refusing such a value would break graphs that never resume. Calling `__post_init__` again would run
+code on values that other members can write.
 """
 
 from __future__ import annotations

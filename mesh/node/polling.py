@@ -1,4 +1,10 @@
-"""The loop of every background service that works in passes."""
+"""
+The loop of every background service that works in passes.
+
+A service that depends only on the data sleeps until the next commit. The commit thread needs the
+interpreter's lock after each statement, so a commit takes several times longer while a service
+computes.
+"""
 
 from __future__ import annotations
 

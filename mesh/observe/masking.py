@@ -4,6 +4,8 @@ Secret masking for command output, applied before it is logged or signed.
 Masked are the values of variables and of copied files' settings whose names suggest a secret, and
 well-known key formats, also amid colour codes. A secret that the command transforms, for example
 into base64, is not recognised.
+
+Clients mask, since the node would need every worker's secrets.
 """
 
 from __future__ import annotations

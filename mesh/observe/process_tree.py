@@ -5,6 +5,8 @@ Process trees: finding and ending everything that a command has started.
 environment. A process belongs to the tree if it is in that session, carries the marker, or descends
 from a process that does. Only one that leaves the session, drops the marker and outlives its parent
 escapes. macOS hides the marker of its own programs, so there the tree remembers its members.
+
+Unlike a cgroup, this needs no privileges, and also serves macOS.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Bundles: many old entries compressed into one row, without their derivable field
 Only a header's timestamp, kind, author and grant are stored. The body hash and id are recomputed,
 and `prev` is the id of the preceding entry. An entry takes 110 bytes instead of 400, of which 64
 are its signature. Each bundle is unpacked and compared with its entries before it replaces them.
+
+Bundles stay in the table of entries. A separate table would give upgraded homes a different first
+page, on which salvage relies.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@ Encryption of a whole home at rest by the file system: key, database, logs and s
 
 The encryption key is random. It is wrapped with the passphrase and stored in an extended attribute
 of the folder, which is readable while the folder is locked and moves with it.
+
+The file system covers every file, including temporary copies, and leaves durability and salvage
+unchanged. SQLCipher would cover only the database, and FUSE would add a process between a commit
+and the disk.
 """
 
 from __future__ import annotations

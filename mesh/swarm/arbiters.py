@@ -14,6 +14,9 @@ node's next claim, that claim would skip the arbiter, and count a rate on its ow
 
 All this is soft state, and advisory. Without an answer a node claims all the same, and replay
 chooses the winner. Each side of a partition has its own arbiters.
+
+Voters would instead stop work in a partition. The askers are all nodes that have looked for work,
+not those that are idle now, since nodes disagree far less about that.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The programs that `Cluster.start` runs, each on a thread of its own."""
+"""
+The programs that `Cluster.start` runs, each on a thread of its own.
+
+A killed program is unwound at the end of the block. Its `finally` clauses then run late, but a
+thread that stayed frozen would keep its locks and descriptors from the next test.
+"""
 
 from __future__ import annotations
 

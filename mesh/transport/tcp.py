@@ -4,6 +4,10 @@ TCP for peer connections: listening, accepting within limits, and dialling with 
 The number of unauthenticated connections is limited, in total and per host. At a limit the oldest
 is dropped instead of the newest being refused, so a flood of unfinished handshakes cannot lock out
 a peer that completes its own.
+
+IPv4 and IPv6 have separate sockets, since dual-stack ones are not available everywhere, and
+disguise IPv4 callers. An IPv6 host is one address and not a /64, so that an office does not share
+one limit.
 """
 
 from __future__ import annotations

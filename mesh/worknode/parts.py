@@ -31,6 +31,10 @@ A done or cancelled task that is reopened begins a new era, and so gives up its 
 the earlier era. That record lasts until the address's next fresh start.
 
 The address has a marker (`markers`), on which each part depends.
+
+Messages stay in the part to which they were sent, since forwarding them would need a running node,
+and could reorder them. The node passes the last part's result on, since a further run of the
+address would need a worker and a budget.
 """
 
 from __future__ import annotations

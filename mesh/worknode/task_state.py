@@ -6,6 +6,9 @@ the total order (hlc, author, seq, entry id, index), so every replica reaches th
 whatever the order of arrival. This is where concurrent claims are decided. No clock or other field
 has any effect.
 
+Reopening is decided by that order, not by the attempt number. A late claim from a disconnected node
+raises the number, and could otherwise reopen a task that was finished again.
+
 Source: docs/development/formats/log.md §Task state.
 """
 

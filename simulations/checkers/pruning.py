@@ -2,7 +2,16 @@
 The invariants of pruning, checked beside a replica that never prunes (`History.unpruned`).
 
 `agreement` makes all honest hosts equal at rest, so those checks read only the keeper. The
-exemptions are listed in docs/development/simulator.md.
+comparisons have these exemptions:
+
+- A branch that lost a fork below the floors is on neither replica, and neither are the late entries
+  of a dropped ephemeral member.
+- An item that has been below a stub may have another parent, and other gates.
+- A result that causally follows an entry with a pruned head may wait for a review that it would not
+  have needed. Skipping a review that it would have needed is a violation.
+- A late write may wait without effect if its author has left the mesh before its stub arrived.
+- After a revocation, more may be spent than on the unpruned replica. Claims without a usage report
+  are not compared, since a pruned rival claim may decide whether they count.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ Under trio, every `await` in a cancelled scope raises. asyncio cancels a task on
 rely on that to clean up in a `finally`. So under asyncio the code is first cancelled once. If it is
 still running after `CLEAN_UP_S`, every `await` raises, as under trio. Either cancellation waits
 while the code is in a shielded scope of anyio.
+
+Finding such a scope takes anyio's private state: `Task.cancel` ignores the shield, and cancelling
+through anyio would also cancel each `await` of a `finally`. If anyio renames that state, a test
+fails, and shields are ignored.
 """
 
 from __future__ import annotations

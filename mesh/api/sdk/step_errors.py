@@ -5,6 +5,9 @@ The handler must take the same path as before, so the rebuilt error has what han
 its class, message and simple attributes, parts of its request and response, its cause, and the
 exceptions of a group. The JSON may come from any member of the mesh, so nothing is imported or
 unpickled, and no `__init__` runs.
+
+An error is stored when its fallback begins. If it were stored with the fallback's result, a kill in
+between would let the next run pay through both the failed step and the fallback.
 """
 
 from __future__ import annotations

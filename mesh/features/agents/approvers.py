@@ -1,4 +1,12 @@
-"""The members whose yes counts for a confirmation that needs an approver."""
+"""
+The members whose yes counts for a confirmation that needs an approver.
+
+Needing an approver is an option of the call, because the default role lacks APPROVE, and anyone
+with COMMENT can write a stored question. Whether a yes counts after a move is derived on read, from
+the moves and the grants of their time, since a guard on moves would miss concurrent ones.
+Timestamps order a yes and a move, because their causal order is costly to find and a pruning
+forgets it.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@ Ownership of triggers: who may change one, and whose permissions keep it firing.
 
 A trigger that starts a program runs it as the machine's user, so only that user controls it. Any
 other trigger lasts as long as the token and the grant with which it was last changed.
+
+A trigger that starts a program fires by a copy of its settings that only its owner can write.
+Suspending it after another member's edit would let every member pause it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The data that the search index stores about one item. Redacted secrets are left out."""
+"""
+The data that the search index stores about one item. Redacted secrets are left out.
+
+One reader builds every row. A second one for routine items would save a replica under 3 %, and
+would repeat the rules.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,9 @@ a sender that is up but cannot reach the channel.
 
 A notice is repeated if its sender dies between sending and recording, and each side of a partition
 sends its own.
+
+Sending on events would lose what happens while the sender is down, recording first would lose a
+notice in a crash, and a vote on the sender would leave a minority unable to send.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@ Who wrote the text that reaches a task's command, and where that text came from.
 
 The log signs every write, but a signature names only a machine. An import, a trigger or an agent
 on that machine passes on what someone else wrote, so each leaves a record of its source.
+
+An agent's text needs a trusted machine as well as a trusted task, since any member can sign text
+and claim that an agent wrote it.
 """
 
 from __future__ import annotations

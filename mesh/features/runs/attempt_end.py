@@ -1,4 +1,10 @@
-"""The end of an attempt: its records, its outcome and the job's next claim, in one entry."""
+"""
+The end of an attempt: its records, its outcome and the job's next claim, in one entry.
+
+These are the ordinary operations, in one write window. So every rule applies, and the next task is
+selected after the result has freed its dependants. Exclusive tasks are claimed separately, since
+waiting for their voters would delay the response.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ A short value stands for itself. A long list, dictionary or text is a chain of *
 holds one member, and is named by the digest of that member and of the cell before it. So a list
 that has grown needs cells only for its new members, wherever the shorter list has been seen before:
 in the previous checkpoint, in a node's writes or in a subgraph.
+
+With differences from the previous checkpoint alone, storage would still grow with the square of the
+turns.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Each execution of a node, which LangGraph calls a graph task, as a unit of the c
 A graph task has the same id in each run, since that id follows from a stored checkpoint. Its
 namespace ends with the id, and is in the config that LangGraph passes on to all code in the node.
 LangChain's callbacks say when a node begins and ends, also in a subgraph that a tool calls.
+
+LangGraph skips finished nodes, so a node's steps are scoped by the id of its graph task. If they
+were numbered like other steps, a repeated question would get an earlier node's yes.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ inherits only the `RunConfig`. So the runner adds two hooks to that configuratio
 model just before its request. They wrap the model's methods, and a request wraps the tools that it
 offers. Outside a run of `MeshRunner`, those wrappers only pass their calls on.
 
+Models and tools are wrapped in place. Copies would miss the agents behind `as_tool`, and
+`result.last_agent` would not be the user's agent.
+
 | Module | Job |
 | --- | --- |
 | `runner` | The entry points, and the hooks in the configuration |

@@ -8,6 +8,9 @@ heads of this node's lanes and all of those entries are stored.
 
 Own entries that were set aside because no peer had them are then appended: unchanged if they
 continue the log, otherwise re-signed on its head with their original timestamps.
+
+A node never accepts a second branch of its own log. That would complete a fork proof against its
+own key, and rule out a repair.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ dropped.
 An operation on a row's item does not wait: it seals the row first. No peer has the resulting entry,
 so a recovery appends it again without the writes that the log already contains. Rows written after
 start-up are known to be new.
+
+Known gap: after repeated offline restores, such a write can still be repeated or lost.
 """
 
 from __future__ import annotations

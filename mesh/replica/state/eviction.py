@@ -3,6 +3,12 @@ Preparation of a snapshot: evicts finished tasks, files and results, and packs t
 
 `mesh.worknode.record.is_finished` decides which items are evicted. The work is
 divided into short steps, and the store may change between any two of them.
+
+They go to immutable pages, to which a snapshot only refers. Saving a snapshot thus does not rewrite
+them, and unlike a table of rows, it does not change while a new member downloads it. Their ids and
+the hashes of files stay in memory, so that the tree needs no I/O and no blob is taken for an
+orphan. A file is evicted whatever the state of its task, so that the rule depends on one record
+alone.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ per `FLUSH_INTERVAL_MS`. Reads overlay the rows; the state hash covers only seal
 
 A *soft* row is a progress report that peers receive by gossip. It is sealed with the next other
 write to its task, or after `SOFT_FLUSH_MS`. Softness is not stored: a restart seals all rows.
+
+Set and multi-value writes are never buffered: they name the dots that they replace, so they cannot
+be coalesced.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Moving a worker to its fallbacks during a quota or an outage, and back. It does 
 A choice of agent and model that has failed is passed over until its quota resets, or else for a
 growing pause, after which one task tries it. If no other choice is left, the report goes on to the
 circuit breaker.
+
+A fallback starts a new attempt. Each run then has one model and one login, and a machine that still
+has its quota can take the task.
 """
 
 from __future__ import annotations

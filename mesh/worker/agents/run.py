@@ -1,4 +1,9 @@
-"""One run of a coding agent: reading its output, asking it once more, and deciding the outcome."""
+"""
+One run of a coding agent: reading its output, asking it once more, and deciding the outcome.
+
+The probe after a refusal is a further turn of the same run, in a new conversation. It thus has the
+run's model, login and sandbox, and its cost is recorded.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@ The destination of a turn that ends in a stacked pull request.
 The turn also updates one that has its delivery already, after the pull request below has changed
 or merged. Updates are merges, so that the pull requests above need none. Only at the bottom is a
 branch replaced, by one commit, if its history has work that the target got in another form.
+
+Rebasing the whole stack after each merge would run CI a quadratic number of times.
 """
 
 from __future__ import annotations

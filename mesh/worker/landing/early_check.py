@@ -4,6 +4,9 @@ Checking work before anyone waits for it, so that a failure costs neither a revi
 The job that did the work checks its merge with the target before it delivers it, by the blame table
 of `mesh.worker.queue.turn`. Only the task's own fault fails the attempt; in any other case the work
 is delivered, and its lander decides. A pass is remembered by this process alone.
+
+A task whose prerequisite is moving through the queue gets no such check, which would slow a stack
+to the pace of the checks.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""The value of each setting in a clone, and where it comes from."""
+"""
+The value of each setting in a clone, and where it comes from.
+
+A list in git's configuration adds to the project file's, whereas other settings override it. The
+remedy for a refused host is `git config --add`, and one `--protect` must not lift the project's
+protection.
+"""
 
 from __future__ import annotations
 

@@ -15,6 +15,9 @@ A failure or conflict on a predicted tree blames nobody until the prediction has
 A set-up fails within seconds while a registry is away, and the outage may end before the target's
 run. So a merge whose set-up has failed gets a last run after the target has passed.
 While the target stays red, a second run would only repeat its failure, so each tree gets one.
+
+A check that cannot run creates no repair task: it is far more often a typo or a missing tool than a
+broken commit.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ The command sees a repository of its own that borrows the clone's objects, read-
 full there, stashes and branches included, and nothing that the command writes is ever used as
 configuration. The worker takes back only objects whose hash it has verified, the worktree's state,
 the task's branch and its stashes. It reads regular files only, and follows no link.
+
+With a partly writable `.git`, the command could delete loose objects, move other tasks' branches,
+and plant links where the worker writes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The kinds of fact in a task's history."""
+"""
+The kinds of fact in a task's history.
+
+A fact names its delivery by a digest. Author and attempt would not do: the author could append
+another commit under the same name, and inherit the approvals.
+"""
 
 from __future__ import annotations
 

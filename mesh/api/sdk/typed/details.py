@@ -4,6 +4,10 @@ What a value's JSON cannot say about it.
 Details form a tree like the value's, without the branches that need none. They hold only the names
 of classes, fields and zones. A dictionary's members are known by their positions, so that nothing
 in the details needs to be masked or erased.
+
+They are stored beside the JSON. Tags within it would change ids and keys, so that a batch that is
+submitted again would pay twice. Refusing each ambiguous value would refuse most Pydantic models,
+and would fail a step after its call.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The ready tasks that a worker cannot take, remembered so that its searches do no
 A task is forgotten when it or an ancestor changes. Other causes, such as a new grant or a new
 budget period, leave no such trace but usually free many tasks at once. So each search also rereads
 a few tasks of each reason, in turn, and forgets the whole reason if one of them has become free.
+
+A list of everything on which eligibility depends would need no rereading, but one omission in it
+would leave a task unclaimed indefinitely.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Tenants that have used up their budget or rate: how searches and counts pass over them."""
+"""
+Tenants that have used up their budget or rate: how searches and counts pass over them.
+
+A tenant's limit has no shares for machines that are apart, since those of thousands of tenants
+would not fit into a heartbeat.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@ The life of a goal: an agent proposes its breakdown, a person decides, and its s
 
 Proposing needs only the permissions of a worker. The approval needs PLAN, because it turns each
 subtask's list of files into a plan. `mesh.worknode.goals` describes what is stored.
+
+A breakdown is a delivery of paused subtasks, so that a person can edit them with the usual
+commands. The goal is completed by a status write and not by a result, so every node may make that
+write without a race.
 """
 
 from __future__ import annotations

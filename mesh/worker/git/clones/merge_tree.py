@@ -1,4 +1,9 @@
-"""Merging without a checkout, where that is certain to give what `git merge` would."""
+"""
+Merging without a checkout, where that is certain to give what `git merge` would.
+
+`git merge-tree` reads attributes from a folder, not from the commits. So conflicts and special
+merges are left to `git merge`.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@ A store of the files that `setup` has installed, from which agents get copies of
 No command can write the store. To save copying, the files of a removed worktree go to the next one.
 Of those, a file stays only if its inode has not changed since this module wrote it, which no
 command can feign; everything else is deleted.
+
+A hard link or a common folder would let one agent change another's dependencies.
 """
 
 from __future__ import annotations
