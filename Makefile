@@ -83,6 +83,8 @@ generate: $(READY)
 	@$(BIN)/python -m tools.blocking_sdk
 	@$(BIN)/python -m tools.cli_reference
 	@$(BIN)/python -m tools.settings_reference
+	@$(BIN)/python -m tools.kinds_reference
+	@$(BIN)/python -m tools.limits_reference
 
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)
