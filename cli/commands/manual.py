@@ -14,6 +14,8 @@ MERGED: Final = {
     "development/literature.md": "development/decisions.md",
     "guides/call-tools.md": "guides/resume-and-approve.md",
     "guides/run-a-fleet.md": "guides/join-machines.md",
+    "reference/agents/git.md": "reference/agents/landing.md",
+    "reference/agents/project-file.md": "reference/agents/setup.md",
     "reference/python/deployments.md": "reference/python/steps.md",
     "reference/python/once.md": "reference/python/steps.md",
     "reference/python/restarts.md": "reference/python/waiting.md",
