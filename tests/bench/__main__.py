@@ -33,6 +33,8 @@ BENCHMARKS = (
     "search",
     "tenants",
     "apps",
+    "customers",
+    "schedules",
     "steps",
     "majority",
     "latency",

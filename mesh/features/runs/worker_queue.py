@@ -47,7 +47,7 @@ from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_aliv
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
 from mesh.features.tasks.claiming import hiccups
-from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_some
+from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_some, end_claim
 from mesh.features.tasks.claiming.claims import confirm
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.claiming.rates import next_room_s
@@ -355,7 +355,7 @@ class _Waiter:
         node = self.context.node
         while hiccups.holds_back(node, hiccups.awaited_hiccup(node), task):
             if trio.current_time() >= self.deadline_s:
-                await self.context.submit([ReleaseTask(task)])
+                await end_claim(self.context, ReleaseTask(task))
                 return False
             with ExitStack() as stack:
                 if self not in self.queue.waiters:
@@ -488,7 +488,7 @@ async def _release_if_paused(context: Context, task: WorknodeId) -> bool:
     """Release a task that was paused while its claim waited for peers. Return whether it was."""
     if context.node.tasks.barrier(task, stops.OFFER, stops.Paused, stops.Braked) is None:
         return False
-    await context.submit([ReleaseTask(task)])
+    await end_claim(context, ReleaseTask(task))
     return True
 
 
@@ -503,7 +503,7 @@ async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:
     if own is not state.holder or state.outcomes[before.at] != TAKEN_OVER:
         return False
     reason = f"{state.takeovers} times, the machine that ran this task stopped responding"
-    await context.submit([FinishTask(task, ok=False, account=reason)])
+    await end_claim(context, FinishTask(task, ok=False, account=reason))
     return True
 
 

@@ -300,7 +300,12 @@ async def _write_together(
             counted.enter_context(claiming(context, it.claim.node))
             more += [it.claim, *it.more]
         await submit_claim(context, first.claim, *more, branch=options.branch)
-    return [_Made(it.claim.node, own_attempt(context, it.claim.node), it) for it in planned]
+    made = []
+    for it in planned:
+        # A rival's claim may have arrived meanwhile. The other tasks must still get their runs.
+        with suppress(Conflict):
+            made.append(_Made(it.claim.node, own_attempt(context, it.claim.node), it))
+    return made
 
 
 def _plan(context: Context, task: WorknodeId, options: ClaimOptions, stack: str | None) -> _Planned:
@@ -336,7 +341,7 @@ async def _has_yielded(context: Context, made: _Made) -> bool:
     is_held = may_have_raced and holds_attempt(context, made.task, made.attempt)
     if not (is_held and node.tasks.exceeds_limit(made.task)):
         return False
-    await context.submit([ReleaseTask(made.task)])
+    await end_claim(context, ReleaseTask(made.task))
     return True
 
 
@@ -358,8 +363,14 @@ async def _stands(context: Context, made: _Made, *, is_stored: bool) -> bool:
     else:
         return True
     if holds_attempt(context, task, attempt):
-        await context.submit([ReleaseTask(task), *end_writes(context, task, cause, attempt)])
+        await end_claim(context, ReleaseTask(task), *end_writes(context, task, cause, attempt))
     return False
+
+
+async def end_claim(context: Context, *writes: Write) -> None:
+    """End a new claim, unless it is lost by now. An error would abandon the rest of its list."""
+    with suppress(Conflict, Precondition):
+        await context.submit(writes)
 
 
 def _is_abandoned_and_expired(context: Context, task: WorknodeId) -> bool:

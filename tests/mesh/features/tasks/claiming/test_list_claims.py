@@ -66,6 +66,23 @@ async def test_tasks_that_no_single_grant_covers_are_claimed_in_turn(tmp_path):
         assert [await take(ben), await take(ben)] == [["a"], ["b"]]
 
 
+@pytest.mark.parametrize("moment", ["submit_claim", "_unstored"])
+async def test_a_claim_that_is_lost_at_once_abandons_no_other_of_its_list(
+    tmp_path, monkeypatch, moment
+):
+    async def then_lose_one(*arguments, **options):
+        monkeypatch.undo()
+        answer = await getattr(best_claims, moment)(*arguments, **options)
+        await mesh.anna.do("release", node=tasks[1], force=True)
+        await mesh.anna.do("claim", "rival", node=tasks[1])
+        return answer
+
+    async with mesh_of(tmp_path) as mesh:
+        _, tasks = await swarm_of(mesh.anna, 3)
+        monkeypatch.setattr(best_claims, moment, then_lose_one)
+        assert await take(mesh.anna) == ["0", "2"]
+
+
 @pytest.mark.full
 def test_three_machines_start_each_task_once_within_its_limits_across_a_split():
     starts = []
