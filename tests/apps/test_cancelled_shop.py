@@ -57,13 +57,15 @@ def test_the_refund_comes_once_and_last():
         events.append(("refund", failure.cause, len(failure.unknown_calls)))
 
     seen = []
+    reasons = set()
     for each in rehearsals(sell, input=17, virtual=True):
         events.clear()
         try:
             each.run()
         except RehearsalFailed as failure:
-            assert failure.reason == "it is cancelled", (each, events)
+            reasons.add(failure.reason)
         seen.append(events.copy())
+    assert reasons == {"it is cancelled"}
     refund = ("refund", "cancelled", 0)
     assert seen == [
         ["charge", "hat", "hat"],
