@@ -130,6 +130,15 @@ def about_repeat(name: str, begun: Mapping[str, Any], call: str, difference: str
     )
 
 
+def about_path(name: str, call: str, unreached: Mapping[str, Any]) -> str:
+    outcome = "has taken effect" if unreached["has_result"] else "has an unknown outcome"
+    return (
+        f"Run step {name!r:.200}, although another may have taken its place? An earlier run called "
+        f"{unreached['call']}, which {outcome}, and which this run has not come to. The answer "
+        f"`repeat` calls {call} as well; after a no, the step fails."
+    )
+
+
 def about_result(name: str, begun: Mapping[str, Any], problem: str) -> str:
     text = (
         f"What is the result of step {name!r:.200}? Look it up in the system that it acts on, and "

@@ -27,8 +27,8 @@ A run, from start to end:
 steps of that session's runs. `waiting` suspends a task until a time or a message, and `messages`
 adds those messages. `lingering` serves a `receive` whose run goes on. `restarts` lets a task go on
 in a new part. `graces` keeps a stopping node up while such a session finishes its tasks. `once`
-grants the call of a step that runs at most once, and `once_questions` checks a person's yes to
-another call.
+grants the call of a step that runs at most once, `unreached_calls` finds the calls that such a step
+may replace, and `once_questions` checks a person's yes to another call.
 
 Each node publishes its workers in its profile. From the profiles, `takers` tells whether any worker
 would take a ready task, and `paused_workers` lists the workers that are paused or slowed.

@@ -41,6 +41,8 @@ SHORT_SILENCE_S = 12
 HASTE = 0.6
 #: What strict replay says of a step whose class a deployment has changed.
 CHANGED_CLASS = "was stored with other arguments"
+#: How a step fails after a person's no to a second way of paying.
+REFUSED_PATH = "since another has replaced it"
 
 
 def _draw_program(dice, *, depth):
@@ -108,7 +110,7 @@ class Orders(Feature):
         self.world.stack.enter_context(patch.object(step_once, "ONCE_CALL_S_MAX", self._silence_s))
         silent_ms = 1_000 * self._silence_s
         self.world.stack.enter_context(patch.object(unknown_calls, "_SILENT_MS", silent_ms))
-        self.world.expected_errors.append(CHANGED_CLASS)
+        self.world.expected_errors += [CHANGED_CLASS, REFUSED_PATH]
 
     def _app(self):
         app = mesh.App(SWARM.lstrip("/"))

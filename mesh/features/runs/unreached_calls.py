@@ -1,0 +1,73 @@
+"""
+The `once` calls that an earlier run has made, and that the present run has not reached.
+
+Two names are two effects, but one step may have been another's fallback: a voucher for a declined
+card. If a later run tries the card again, no ticket of that step stops it. So a run that has left
+the path of an earlier one asks a person before each new call.
+
+Within one start, stored steps keep a run on its path. Only a call without a result can be passed
+by there. After a fresh start any call can, and those that a person was asked about are reached.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from capability.ids import WorknodeId
+from mesh.core.step_keys import OnceQuestion, once_key
+from mesh.features.agents.questions import threads_of
+from mesh.node.node import Node
+from mesh.replica.replica import Replica
+from mesh.worknode import once
+from mesh.worknode.counterparts import Counterparts
+from mesh.worknode.parts import address_of, part_of
+from mesh.worknode.steps import continued_line, era_of, fresh_start_hlc
+from mesh.worknode.text import id_text
+
+
+def unreached_calls(node: Node, task: WorknodeId, own: once.Ticket) -> list[once.Ticket] | None:
+    """
+    Return the live tickets that the run with the ticket *own* has not reached.
+
+    Return None if a person has already decided about its step. Cost: O(the tickets of the task and
+    its counterparts), and if any of them is in question, O(the task's steps and parts).
+    """
+    replica = node.replica
+    earlier = [it for it in _earlier_calls(node, task, own) if it.step != own.step]
+    if not earlier:
+        return []
+    questions = [it for it in _questions(replica, task) if not it.is_about_path]
+    if any(it.step == own.step for it in questions):
+        return None
+    asked = {it.ticket for it in questions}
+    lines = (continued_line(replica, it, ()) for it in {task, address_of(replica.store, task)})
+    stored = {once_key(step.name) for line in lines for step in line.steps}
+    return [it for it in earlier if it.id not in asked and it.step not in stored]
+
+
+def _earlier_calls(node: Node, task: WorknodeId, own: once.Ticket) -> Iterator[once.Ticket]:
+    store = node.replica.store
+    address = address_of(store, task)
+    start_hlc = fresh_start_hlc(store, address)
+    for ticket in once.live_tickets(store.worknodes[address]):
+        if ticket.start == own.start:
+            if ticket.result is None and ticket.attempt != own.attempt:
+                yield ticket
+        elif ticket.hlc < start_hlc or ticket.start.startswith(id_text(task)):
+            yield ticket
+    for other in node.services.get(Counterparts).of(node.replica, address):
+        yield from once.live_tickets(store.worknodes[other]) if store.exists(other) else ()
+
+
+def _questions(replica: Replica, task: WorknodeId) -> Iterator[OnceQuestion]:
+    """Yield what the present start has asked about `once` steps, in any of its parts."""
+    store = replica.store
+    address = address_of(store, task)
+    start_hlc = fresh_start_hlc(store, address)
+    places = ((it, part_of(store, it)) for it in store.tree.family(address))
+    parts = (it for it, part in places if part is not None and part.era == start_hlc)
+    for item in {task, address, *parts}:
+        era = era_of(replica, item)
+        for thread in threads_of(replica, item):
+            if thread.era == era and (question := thread.about_once):
+                yield question
