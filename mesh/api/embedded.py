@@ -263,17 +263,21 @@ async def _start_services(
 @asynccontextmanager
 async def _serving(node: Node) -> AsyncIterator[None]:
     """Serve the node's socket during the block, then let the calls in progress finish."""
-    from mesh.api.socket import server  # noqa: PLC0415 - only on request
+    from mesh.api.http.listener import bind_web  # noqa: PLC0415 - only on request
+    from mesh.api.socket import server  # noqa: PLC0415 - as above
 
     stop = trio.Event()
     stopped = trio.Event()
 
     async def run() -> None:
-        await server.serve(node, listener, stop, on_down=_refuse_to_stop)
+        await server.serve(node, listener, stop, web, on_down=_refuse_to_stop)
         stopped.set()
 
     # An error in the block is the program's, and no crash of the node.
     with server.bind_socket(node.home, outlasts_errors=False) as listener:
+        # `mesh ui` has saved its address. The services warn of an invalid file.
+        saved = SavedSettings(node.home.path, warn=lambda _: None)
+        web = await bind_web(node, saved().get("http", ()))
         async with BackgroundTasks() as background:
             background.group.start_soon(run)
             yield

@@ -54,7 +54,7 @@ class Setting(NamedTuple):
     is_up_option: bool = True
     #: Whether a change applies to a running node, without a restart.
     is_live: bool = False
-    #: Whether it applies to a node inside a program, which takes its addresses as arguments.
+    #: Whether it applies to a node inside a program, which takes its peers as arguments.
     is_embedded: bool = False
 
 
@@ -220,7 +220,11 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         "This node's location label, such as us-east.",
     ),
     "http": Setting(
-        _addresses(read_loopback), [], "Addresses of the web UI and HTTP API.", is_list=True
+        _addresses(read_loopback),
+        [],
+        "Addresses of the web UI and HTTP API.",
+        is_list=True,
+        is_embedded=True,
     ),
     "ui_url": Setting(
         parse_ui_url,
@@ -228,6 +232,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         "The https address of a proxy in front of the web UI. Notices link to it.",
         is_up_option=False,
         is_live=True,
+        is_embedded=True,
     ),
     "programs": Setting(
         _programs,
