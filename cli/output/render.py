@@ -134,6 +134,11 @@ def seconds_since(at: str) -> float:
     return (datetime.now(moment.tzinfo) - moment).total_seconds()
 
 
+def titled(task: Mapping[str, object]) -> str:
+    """Return a task's title on one line. Its tenant comes first, since a long title is cut."""
+    return one_line(f"{task['tenant']} › {task['title']}" if "tenant" in task else task["title"])
+
+
 def short(worknode: Mapping[str, object]) -> str:
     """Return the abbreviated id by which a task or other item is shown."""
     return str(worknode.get("short") or str(worknode["id"])[:8])

@@ -52,3 +52,8 @@ def model_outcomes(model: Mapping[str, Any]) -> str:
         model["other"] and f"{model['other']:,} with nothing to land",
     )
     return ", ".join(filter(None, parts))
+
+
+def with_tenant(task: Mapping[str, Any]) -> str:
+    """Return a task's short id, and its tenant if it has one."""
+    return f"{task['short']} of {task['tenant']}" if "tenant" in task else str(task["short"])

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, NotRequired, cast
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_PLAN
@@ -20,7 +20,8 @@ from mesh.core.errors import UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.gates import lineage
 from mesh.worknode.inheritance import per_parent
-from mesh.worknode.names import NAME_CHARACTERS_MAX
+from mesh.worknode.names import NAME_CHARACTERS_MAX, WorknodeRef, reference, title_of
+from mesh.worknode.reading import Readable
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, from_json, to_json
 
@@ -72,6 +73,19 @@ def swarm_of(store: Store, item: WorknodeId) -> WorknodeId | None:
     if parent is None or _tenancy_of(store, parent) is None:
         return None
     return parent if is_swarm(store, item) else None
+
+
+class TaskRef(WorknodeRef):
+    """A reference to a task. Tasks of different tenants often have the same title."""
+
+    tenant: NotRequired[str]
+
+
+def task_reference(replica: Readable, task: WorknodeId) -> TaskRef:
+    named = cast("TaskRef", reference(replica, task))
+    if (tenant := tenant_of(replica.store, task)) is not None:
+        named["tenant"] = title_of(replica, tenant)
+    return named
 
 
 def tenant_of(store: Store, item: WorknodeId) -> WorknodeId | None:

@@ -22,6 +22,8 @@ _MASKS = (
     (re.compile(r"python-\d+([ :][\d:]+)?|^\d+-\d+$"), "<worker>"),
     (re.compile(r"/[^ ]*/mesh-\w+"), "<folder>"),
     (re.compile(r"--question \w+"), "--question <id>"),
+    # An alert names a task's tenant. Its title also stands for its id, which must not differ.
+    (re.compile(r"(?<=>) of Work\b"), ""),
 )
 #: The places whose values depend on the machine, or on the moment at which a call is made.
 _NOISE = [

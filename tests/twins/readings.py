@@ -61,6 +61,7 @@ def read_all(feature: Feature) -> Answers:
         found["verdict"]["all"] = asdict(twin.cluster.verdict())
         found["paid"]["all"] = twin.paid.copy()
         found["events"]["all"] = _events(twin)
+        _require_equal_figures(twin)
         twin.learn_names()
         return {
             name: {call: twin.names.values(answer) for call, answer in answers.items()}
@@ -84,6 +85,20 @@ def _set_scene(twin: Twin) -> dict[str, str]:
     twin.cluster.sleep(ROUND_S)
     assert twin.shows_feature(tasks[DONE])
     return tasks | {"swarm": twin.swarm}
+
+
+def _require_equal_figures(twin: Twin) -> None:
+    """The web UI's charts and tables of machines, and a tenant's row, agree with the report."""
+    report = twin.ask("report", since="1d")
+    summary = twin.ask("period_summary", since="1d")
+    assert summary["usage"] == report["usage"]
+    assert summary["duplicated"]["count"] == report["duplicates"]
+    for rows in (summary["machines"], summary["workers"]):
+        assert sum(row["done"] for row in rows) == report["work"]["finished"]
+        assert sum(row["usage"]["runs"] for row in rows) == report["usage"]["runs"]
+    for row in report.get("tenants", ()):
+        for tenant in row["notable"]:
+            assert tenant["open"] == len(twin.ask("list", under=tenant["id"], stage="open"))
 
 
 def _calls() -> Iterator[Call]:

@@ -54,7 +54,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode import stops
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.parts import address_of, has_ever_restarted
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -62,6 +62,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import ENDED
+from mesh.worknode.tenants import TaskRef, task_reference
 from mesh.worknode.text import Json, id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -94,7 +95,7 @@ class OpenQuestion(Terms):
     """An unanswered question that blocks a task, with who asked it and when."""
 
     id: str
-    task: WorknodeRef
+    task: TaskRef
     text: str
     by: str
     at: str
@@ -437,7 +438,7 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
         if root in (task_id, *ancestors_of(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
-        _open_question(reference(replica, task_id), question_view(context, task_id, thread))
+        _open_question(task_reference(replica, task_id), question_view(context, task_id, thread))
         for task_id in parked
         for thread in open_threads(replica, task_id)
         if not thread.is_overdue(context.node.now().wall_ms)
@@ -445,7 +446,7 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
     return sorted(unanswered, key=lambda question: question["at"])
 
 
-def _open_question(task: WorknodeRef, question: Question) -> OpenQuestion:
+def _open_question(task: TaskRef, question: Question) -> OpenQuestion:
     found = OpenQuestion(
         id=question["id"], task=task, text=question["text"], by=question["by"], at=question["at"]
     )

@@ -23,7 +23,7 @@ from mesh.node.node import Node
 from mesh.operations.timeslice import query_slices
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.tenants import TaskRef, task_reference
 
 COSTLIEST_MAX: Final = 3
 _RUNS: Final = """
@@ -41,10 +41,10 @@ class Unreported(TypedDict):
     """Runs that may have paid for calls before they failed, and the latest of their tasks."""
 
     runs: int
-    tasks: list[WorknodeRef]
+    tasks: list[TaskRef]
 
 
-class TaskCost(WorknodeRef):
+class TaskCost(TaskRef):
     """What a task's own runs have cost in a period, including estimates."""
 
     runs: int
@@ -93,7 +93,7 @@ async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) 
     await node.settled()
     return [
         {
-            **reference(node.replica, task),
+            **task_reference(node.replica, task),
             "runs": runs[task],
             "estimated_cost_usd": cost / MICROS_PER_USD,
         }
@@ -112,7 +112,7 @@ def failed_without_usage(node: Node, spending: Spending) -> Unreported | None:
         for scope, item, task in index_of(node).rows(_UNREPORTED, since_ms):
             if item == root or is_inside(scope):
                 runs[task] += 1
-    named = [reference(node.replica, task) for task in list(runs)[:COSTLIEST_MAX]]
+    named = [task_reference(node.replica, task) for task in list(runs)[:COSTLIEST_MAX]]
     return {"runs": runs.total(), "tasks": named} if runs else None
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import Any, Final, NotRequired, TypedDict
 
@@ -50,7 +50,11 @@ class TaskEvents(TypedDict):
 
 
 class Totals(TypedDict):
-    """Totals of the task runs on one machine: by one agent program, or all if `worker` is None."""
+    """
+    Totals of the task runs on one machine: by one agent program, or all if `worker` is None.
+
+    `done` counts tasks, as the report does, and `failed` counts runs.
+    """
 
     worker: str | None
     machine: str
@@ -125,15 +129,13 @@ class _Events:
 
 @define
 class _Attempts:
-    """The numbers of successful and failed task runs in a group, and their LLM usage and cost."""
+    """The tasks that a group has completed, its failed runs, and their LLM usage and cost."""
 
     done: int = 0
     failed: int = 0
     usage: UsageSum = field(factory=UsageSum)
 
     def add(self, run: RunFacts, usage: UsageSum) -> None:
-        if run.is_done:
-            self.done += usage.runs
         if run.has_failed:
             self.failed += usage.runs
         self.usage.merge(usage)
@@ -176,6 +178,8 @@ class _Summary:
             self.amounts["checks_done", period.step_of(ended_ms)] += is_done_check
             self.amounts["open", period.step_of(ended_ms)] -= 1
             self.amounts["done", period.step_of(ended_ms)] += stage is Stage.DONE
+            if stage is Stage.DONE and facts.completion and not facts.is_check:
+                self._add_done(facts.completion.actor, facts.runs, 1)
         recent = [run for run in facts.runs if run.last_ms >= period.since_ms]
         if recent and facts.duplication:
             self.duplicated.add(recent[-1].last_ms, task, batch)
@@ -194,6 +198,8 @@ class _Summary:
         self.ended[Stage.DONE].count += tally.done
         self.ended[Stage.DONE].in_batches += tally.done
         self.amounts["done", step] += tally.done
+        for by, count in tally.completions.items():
+            self._add_done(by.actor, tally.runs, count)
         for run, usage in tally.runs.items():
             self._add_runs(run._replace(at_ms=tally.last_ms, last_ms=tally.last_ms), usage)
         return True
@@ -206,16 +212,27 @@ class _Summary:
                         (ended_ms, task, tally.batch), is_in_batch=True
                     )
 
+    def _groups_of(self, actor: int, reported: str | None) -> list[_Attempts]:
+        """Return the groups of an actor's machine, and of its program or the *reported* one."""
+        if actor not in self._programs:
+            replica = self.context.node.replica
+            author, session = self.index.actor(actor)
+            name = session_name(replica, agent_of(replica, author, session))
+            self._programs[actor] = author, _program(name)
+        author, program = self._programs[actor]
+        return [self.groups[author, reported or program], self.groups[author, None]]
+
+    def _add_done(self, actor: int, runs: Iterable[RunFacts], count: int) -> None:
+        programs = [run.program for run in runs if run.actor == actor and run.is_done]
+        for group in self._groups_of(actor, programs[-1] if programs else None):
+            group.done += count
+
     def _add_runs(self, run: RunFacts, usage: UsageSum) -> None:
         """Add the runs that *usage* sums up, which are like *run*."""
-        if run.actor not in self._programs:
-            replica = self.context.node.replica
-            actor = self.index.actor(run.actor)
-            name = session_name(replica, agent_of(replica, *actor))
-            self._programs[run.actor] = actor.author, _program(name)
-        author, program = self._programs[run.actor]
-        self.groups[author, run.program or program].add(run, usage)
-        self.groups[author, None].add(run, usage)
+        if not run.is_counted:
+            return
+        for group in self._groups_of(run.actor, run.program):
+            group.add(run, usage)
         self.usage.merge(usage)
         step = self.period.step_of(run.at_ms)
         cost = usage.used.cost_micros or 0

@@ -32,6 +32,7 @@ from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
+from mesh.worknode.tenants import TaskRef, task_reference
 from mesh.worknode.text import iso, parse_duration
 from mesh.worknode.unfinished import sibling_key
 
@@ -63,13 +64,13 @@ class FinishedTask(WorknodeRef):
 _Finished = TypeVar("_Finished")
 
 
-class FailedTask(WorknodeRef):
+class FailedTask(TaskRef):
     """A task that is currently failed, even if from before the report's period, and why."""
 
     reason: str | None
 
 
-class DuplicatedTask(WorknodeRef):
+class DuplicatedTask(TaskRef):
     """A task that two agents worked on at the same time; `why` is how that was detected."""
 
     why: Duplication
@@ -287,11 +288,15 @@ async def report(
     failed: list[FailedTask] = []
     for task in _first(totals.position, totals.failed):
         reason = standing_failure(node.replica, task.id)
-        failed.append({**reference(node.replica, task.id), "reason": reason})
+        failed.append({**task_reference(node.replica, task.id), "reason": reason})
         await slices.next()
     await node.settled()
     duplicated: list[DuplicatedTask] = [
-        {**reference(node.replica, task.id), "why": totals.duplicated[task], "batch": task.batch}
+        {
+            **task_reference(node.replica, task.id),
+            "why": totals.duplicated[task],
+            "batch": task.batch,
+        }
         for task in _first(totals.position, totals.duplicated)
     ]
     not_cancelled = totals.statuses.total() - totals.statuses["cancelled"]

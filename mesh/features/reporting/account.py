@@ -38,6 +38,7 @@ from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.parts import part_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import CANCELLED, COMPLETED
+from mesh.worknode.tenants import TaskRef, task_reference
 from mesh.worknode.text import id_bytes, iso
 
 #: The latest completed tasks that are read, and as many others. Each of these limits applies
@@ -48,7 +49,7 @@ REMARKS_MAX: Final = 200
 LISTED_MAX: Final = 20
 
 
-class FlaggedTask(WorknodeRef):
+class FlaggedTask(TaskRef):
     """A completed task with something unusual about it."""
 
     flags: list[Flag]
@@ -72,7 +73,7 @@ class RevertedTask(WorknodeRef):
     reason: str
 
 
-class CancelledTask(WorknodeRef):
+class CancelledTask(TaskRef):
     """A task that was cancelled in the period, and still is."""
 
     at: str
@@ -87,7 +88,7 @@ class JudgedGoal(WorknodeRef):
     assumed: list[str]
 
 
-class DoneTask(WorknodeRef, Remarks):
+class DoneTask(TaskRef, Remarks):
     """A completed task that is neither a goal nor a check."""
 
     at: str
@@ -234,7 +235,7 @@ async def _cancelled(
         stage = node.tasks.stage(task, node.now().wall_ms)
         if stage is Stage.CANCELLED and since_ms <= ended_ms <= until_ms:
             batch = _batch_key(replica, task)
-            cancelled.append({**reference(replica, task), "at": iso(ended_ms), "batch": batch})
+            cancelled.append({**task_reference(replica, task), "at": iso(ended_ms), "batch": batch})
     return cancelled
 
 
@@ -312,7 +313,7 @@ def _returned(
 
 def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOutcome) -> DoneTask:
     return {
-        **reference(replica, task),
+        **task_reference(replica, task),
         **remarks_on(replica, task),
         "at": iso(ended_ms),
         "landing": outcome["landing"],
@@ -323,7 +324,7 @@ def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOu
 
 
 def _flagged(replica: Replica, task: WorknodeId, flags: list[Flag]) -> FlaggedTask:
-    return {**reference(replica, task), "flags": flags, "batch": _batch_key(replica, task)}
+    return {**task_reference(replica, task), "flags": flags, "batch": _batch_key(replica, task)}
 
 
 def _batch_key(replica: Replica, task: WorknodeId) -> str | None:

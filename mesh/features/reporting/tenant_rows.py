@@ -76,7 +76,7 @@ def _row(context: Context, swarm: WorknodeId, costs: Mapping[WorknodeId, int]) -
     node = context.node
     backlog = node.tasks
     tenants = backlog.tenants_of(swarm)
-    open_counts = +Counter({tenant: backlog.open_count(tenant) for tenant in tenants})
+    open_counts = Counter(tenant for tenant in tenants for _ in backlog.open_below(tenant))
     own_costs = +Counter({tenant: costs.get(tenant, 0) for tenant in tenants})
     at_budget = tenants_at_budget(node, swarm)
     paused = (key for _, it in workers_for(context, swarm) for key in it.status.paused_groups)

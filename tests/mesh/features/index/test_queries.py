@@ -12,7 +12,7 @@ import pytest
 
 from capability.ids import WorknodeId
 from mesh.core.errors import MeshError
-from mesh.features.agents.usage import counted_runs, runs_of, total_usage
+from mesh.features.agents.usage import counted_runs, total_usage
 from mesh.features.index import subtrees
 from mesh.features.index.items import searchable_texts
 from mesh.features.policy.spending import spending_on
@@ -94,7 +94,7 @@ async def check_sums(member: Member, root: WorknodeId) -> None:
     tasks.pop(root, None)
     summary = await member.do("period_summary", under=under)
     assert summary["done"]["count"] == len(done - {under}) == sum(summary["series"]["done"])
-    assert summary["usage"] == total_usage(r for task in tasks for r in runs_of(replica, task))
+    assert summary["usage"] == total_usage(r for task in tasks for r in counted_runs(replica, task))
 
     ended = {t: view for t, view in tasks.items() if view["stage"] in {"done", "cancelled"}}
     times = {task: row.ended_ms for task in ended if (row := member.node.tasks.row(task))}
