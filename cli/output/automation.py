@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from cli.output.render import UNKNOWN, done, one_line, or_dash, seconds_since, short, table
+from cli.output.render import UNKNOWN, done, one_line, or_dash, seconds_since, short, table, titled
 from cli.output.steps import how_to_answer, who_may_confirm
-from mesh.core.answers import NO, consent_to
+from mesh.core.answers import answer_given, consent_to
 from mesh.core.durations import rounded_span, span
 from mesh.core.report_texts import by_machine
 
@@ -119,13 +119,9 @@ def answer(data: FullAnswered) -> str:
             "  the task goes on once a member with the permission WRITE has received the answer",
         ]
     for question in data.get("questions", ()):
-        given = question["answer"]
-        if (
-            given
-            and (consent := consent_to(question))
-            and question["id"] in data.get("answered", ())
-        ):
-            lines.append(f"  you said {NO if given['text'] == NO else consent} to:")
+        is_just_answered = question["answer"] and question["id"] in data.get("answered", ())
+        if is_just_answered and consent_to(question):
+            lines.append(f"  you said {answer_given(question)} to:")
             lines += [f"    {line}" for line in question["text"].splitlines()]
     return "\n".join(lines)
 
@@ -138,7 +134,7 @@ def questions(data: list[OpenQuestion]) -> str:
         task = question["task"]
         age = rounded_span(seconds_since(question["at"]))
         asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
-        lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
+        lines.append(f"{short(task)}  {titled(task)}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]
         if counts[task["id"]] > 1 or consent_to(question) or question.get("deadline"):
             lines.append(f"    → {how_to_answer(task, question)}")

@@ -25,6 +25,12 @@ def consent_to(question: Mapping[str, Any]) -> str | None:
     return YES if question.get("confirmation") else None
 
 
+def answer_given(question: Mapping[str, Any]) -> str:
+    """Return the answer to a question as its author has worded it."""
+    text: str = question["answer"]["text"]
+    return REPEAT if question.get("repeat") and text == YES else text
+
+
 def answer_command(task: str, question: Mapping[str, Any]) -> str:
     """Return the command that answers this question of *task*, and no later one."""
     consent = consent_to(question)

@@ -268,13 +268,14 @@ def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
     return [thread for thread in threads_of(replica, task_id) if not thread.replies]
 
 
-def answer_hint(replica: Replica, task_id: WorknodeId) -> str:
-    """Return the command that answers a task's latest open question."""
+def answer_hint(replica: Replica, task_id: WorknodeId, text: str | None = None) -> str:
+    """Return the command that answers a task's open question with *text*, or else its latest."""
     short = short_id(replica, task_id)
-    latest = next(reversed(open_threads(replica, task_id)), None)
-    if latest is None or (latest.step is None and not latest.is_about_repeat):
+    threads = open_threads(replica, task_id)
+    if not any(it.step is not None or it.is_about_repeat for it in threads):
         return f"mesh answer {short} TEXT"
-    return answer_command(short, latest.question)
+    meant = [it for it in threads if it.question["text"] == text] or threads
+    return answer_command(short, meant[-1].question)
 
 
 def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:

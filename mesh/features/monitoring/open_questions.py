@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
+from mesh.core.report_texts import with_tenant
 from mesh.features.agents.questions import answer_hint, open_threads
 from mesh.features.memory.handlers import title_from
 from mesh.features.monitoring.alerts import Problem
@@ -15,6 +16,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.names import short_id
 from mesh.worknode.stage import Stage
+from mesh.worknode.tenants import task_reference
 from mesh.worknode.text import iso
 
 #: Nodes of 0.11.0 tell only their own questions, so they have no rank among the senders of these.
@@ -41,10 +43,10 @@ def heading_and_remedy(context: Context, task: WorknodeId, text: str) -> tuple[s
     """Return what people are told of a question."""
     replica = context.node.replica
     short = short_id(replica, task)
-    remedy = answer_hint(replica, task)
+    remedy = answer_hint(replica, task, text)
     if file_requests.requested(context, task):
         remedy = f"mesh review {short} --approve, or --reject TEXT"
-    return title_from(f"Question on {short}: {text}"), remedy
+    return title_from(f"Question on {with_tenant(task_reference(replica, task))}: {text}"), remedy
 
 
 async def open_questions(node: Node, _: str) -> list[Problem]:

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.features.monitoring.open_questions import open_questions
+from tests.mesh.features.access.confirming import asking
 from tests.mesh.features.members import mesh_of
 
 
@@ -38,6 +40,18 @@ async def test_a_question_parks_the_task_until_it_is_answered_on_another_node(tm
             ("running", None),
         ]
         assert brief["escalations"] == []
+
+
+async def test_the_notice_of_each_question_has_the_command_for_that_one(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        task = await asking(mesh.anna, text="Refund?")
+        await mesh.anna.do("ask", node=task, text="Which port?")
+        refund, port = await mesh.anna.do("questions")
+        notices = await open_questions(mesh.anna.node, "")
+    assert [it.remedy.partition(" --question ")[2] for it in notices] == [
+        f"{refund['id']} yes (or no)",
+        f"{port['id']} TEXT",
+    ]
 
 
 async def test_a_repeated_question_does_not_park_the_task_again(tmp_path: Path):
