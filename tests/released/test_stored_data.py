@@ -110,6 +110,23 @@ def keep_attached_files(results):
                 file["expires_at"] = None
 
 
+def with_new_next_steps(results):
+    """The question of a `once` step takes the word `repeat`, and a wait for a lock has a hint."""
+    questions = list(results.get("questions", ()))
+    for result in results.values():
+        for shown in result if isinstance(result, list) else [result]:
+            if not isinstance(shown, dict) or not (wait := shown.get("wait")):
+                continue
+            questions += shown.get("questions", ())
+            if wait["message"].startswith("Run step "):
+                wait["hint"] = wait["hint"].replace("yes (or no)", "repeat (or no)")
+            if wait["code"] == "locked":
+                wait["hint"] = f"mesh why {shown['short']}"
+    for question in questions:
+        if question["text"].startswith("Run step "):
+            question["repeat"] = question.pop("confirmation")
+
+
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
     # The task that was finished despite its cancellation has no commit to show or revert.
@@ -125,6 +142,8 @@ def corrected(release, results):
     # A majority names no older members.
     results = json.loads(json.dumps(results).replace(', "older": []', ""))
     keep_attached_files(results)
+    if release in SINCE_0_11:
+        with_new_next_steps(results)
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.
@@ -167,8 +186,12 @@ def fields_of(result):
 def test_home_gives_the_released_results(tmp_path, facts, release):
     results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
+    report = "report 2020-01-01T00:00:00Z"
+    if release in SINCE_0_11:
+        # The report now lists the tasks that wait for a lock.
+        causes = results[report]["causes"]
+        causes.remove(next(cause for cause in causes if cause["code"] == "locked"))
     if release == "0.7.0":
-        report = "report 2020-01-01T00:00:00Z"
         drop_displaced(expected[report]["causes"], results[report]["causes"])
     found = differences(comparable(expected), comparable(results))
     assert not found, "\n".join(found)
