@@ -12,6 +12,7 @@ Connections and callers:
 - `auth` checks the token, rejects other hosts and web origins, and sets the security headers.
 - `token_handlers` creates and revokes tokens, and issues the web UI's sign-in codes.
 - `request` reads a request's body and caller, and builds the response.
+- `repeats` gives a repeated write the response that its client has missed.
 
 Further routes:
 

@@ -24,6 +24,7 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import BODY_S_MAX, Calls, operation_of
+from mesh.api.http.repeats import Repeats
 from mesh.api.http.request import (
     HEADERS,
     authorized_arguments,
@@ -61,9 +62,10 @@ class FileRoutes:
 
     calls: Calls
 
-    def routes(self) -> list[Route]:
+    def routes(self, repeats: Repeats) -> list[Route]:
+        upload = repeats.answering_once(with_error_responses(self.upload))
         return [
-            Route(PATH, with_error_responses(self.upload), methods=["POST"]),
+            Route(PATH, upload, methods=["POST"]),
             Route(PATH + "/{file}", with_error_responses(self.download), methods=["GET"]),
         ]
 

@@ -245,6 +245,7 @@ def test_the_inbox_and_the_alerts_can_be_cleared(driver: Browser, running: Machi
     page.click(".inbox button", "Mark all as read")
     page.until(lambda: "Messages" not in page.texts(".inbox")[0], "no messages")
     page.click(".inbox button", "Retry all failed")
+    page.click("#menu button", "Retry them")
     page.one('[aria-label="Inbox"]', "Nothing needs you")
     assert [call(running, "show", node=task)["stage"] for task in failed] == ["ready", "ready"]
 
@@ -273,6 +274,7 @@ def test_filters_saved_views_and_bulk_actions(driver: Browser, running: Machine)
 
     page.click(".group-title input")
     page.click(".bulk button", "Pause")
+    page.click("#menu button", "Pause 2 tasks")
     page.one("#notice", "2 tasks changed")
     stages = [call(running, "show", node=task)["stage"] for task in (*web, other)]
     assert stages == ["paused", "paused", "ready"]

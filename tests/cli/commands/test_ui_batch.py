@@ -59,6 +59,7 @@ def test_a_batch_has_pages_a_filter_a_download_and_a_redrive(driver, node, tmp_p
             ]
 
         page.click("button", "Retry 2 failed")
+        page.click("#menu button", "Retry them")
         page.one("main", "No task is in this stage")
         page.click(".segments a", "Ready")
         page.click("tbody a")

@@ -41,3 +41,34 @@ def test_a_person_says_that_a_payment_has_happened(driver, machine):  # noqa: F8
         page.one(".question", "What is the result of step 'pay A-17'?")
         look(page, "once-result")
     assert bank.ledger == [("A-17", 30)]
+
+
+def test_a_repeat_keeps_its_word_and_an_unknown_outcome_is_shown(driver, running):  # noqa: F811
+    bank = Bank()
+    bank.errors = [(False, TimeoutError("no reply")), (True, TimeoutError("no reply"))]
+
+    def refund(task):
+        return bank.pay(task.input, 30)
+
+    with mesh.connect(home=running.home) as m:
+        task = m.create("Refund A-17", input="A-17")
+        m.serve(refund, under="/", until_empty=True)
+        command = f"--question {m.questions()[0]['id']} repeat (or no)"
+        for words in (["report"], ["questions"], ["inbox"], ["show", task.id], ["why", task.id]):
+            assert command in " ".join(running.run(*words).stdout.split()), words
+        page = Page(driver, call(running, "ui")["url"], "overview")
+        page.click(".inbox button", "Repeat")
+        page.one(".inbox .item", "Answered “repeat”")
+        assert "repeat; signed by" in running.run("show", task.id).stdout
+        m.serve(refund, under="/", until_empty=True)
+        m.cancel(task)
+
+    page.one(".inbox .item", "Unknown outcome")
+    look(page, "once-unknown")
+    page.go(f"overview?task={task.id}")
+    flag = 'he outcome is unknown: pay(order="A-17", amount=30)'
+    page.one("dialog .flags", flag)
+    assert "repeat" in page.texts(".timeline .bubble")
+    look(page, "once-unknown-task")
+    assert flag in " ".join(running.run("show", task.id).stdout.split())
+    assert "a `once` call whose outcome is unknown" in running.run("report").stdout

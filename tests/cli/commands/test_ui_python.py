@@ -84,6 +84,7 @@ def test_a_batch_has_its_progress_and_its_failures_can_be_retried(driver, node):
         assert not page.all(".batch img")
         look(page, "python-batch")
         page.one(".batch button", "Retry failed").click()
+        page.click("#menu button", "Retry them")
         wait_until(lambda: not m.list(batch="march", status="failed"), "the retry")
 
 

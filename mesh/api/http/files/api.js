@@ -1,6 +1,12 @@
 // The node's HTTP API. The UI is an ordinary client with a token of its own.
 
+import { recall, remember } from './memory.js';
+
 const TOKEN_KEY = 'mesh-token';
+const UNANSWERED_KEY = 'mesh-unanswered';
+const UNANSWERED_MAX = 20;
+/** The writes that add something. Any other is a new decision after a further write, as in pause, resume, pause. */
+const ADDING = /^\/v1\/(files\?|op\/(create|comment|tell)$)/;
 const RECONNECT_MS = 500;
 
 /** An error that the node or its proxy has returned, as opposed to a network failure. */
@@ -40,14 +46,33 @@ async function errorOf(response) {
 /** Name an author by its machine, without a process id, as `by_machine` does for the terminal. */
 const byMachine = (key, value) => (key === 'by' && typeof value === 'string' ? value.replace(/\b(worker|lander|claude|codex|gemini|opencode|(?:ba|da|fi|z)?sh|python[\d.]*)(?:-\d+)? \d+ at /, '$1 at ') : value);
 
-const post = async (path, body) => JSON.parse(await (await request(path, { method: 'POST', body })).text(), byMachine);
+const post = async (path, body, headers) => JSON.parse(await (await request(path, { method: 'POST', body, headers })).text(), byMachine);
 
-/** The `data` and any `warnings` of an operation. */
-export const send = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
+/** The result of an operation that only reads. */
+export const call = async (operation, args = {}) => (await post(`/v1/op/${operation}`, JSON.stringify(args))).data;
 
-export const call = async (operation, args) => (await send(operation, args)).data;
+/** The writes that have not been seen to succeed. The node answers a repeat of an id without a second effect. */
+const unanswered = () => recall(UNANSWERED_KEY) ?? [];
 
-/** Like `send`, but pass each item that the operation streams to `onItem`, until `signal` aborts. */
+async function postOnce(path, body, content = body) {
+  const isSame = (other) => other.path === path && other.content === content;
+  const id = unanswered().find(isSame)?.id ?? crypto.getRandomValues(new Uint32Array(4)).join('-');
+  const others = unanswered().filter((other) => ADDING.test(other.path) && !isSame(other));
+  remember(UNANSWERED_KEY, [...others, { path, content, id }].slice(-UNANSWERED_MAX));
+  try {
+    const response = await post(path, body, { 'Mesh-Request': id });
+    remember(UNANSWERED_KEY, unanswered().filter((other) => other.id !== id));
+    return response;
+  } catch (error) {
+    if (error instanceof ApiError) throw error;
+    throw new Error(`No response has come, so this may or may not be done. You can safely try again (${error.message})`, { cause: error });
+  }
+}
+
+/** The `data` and any `warnings` of an operation that writes. */
+export const write = (operation, args = {}) => postOnce(`/v1/op/${operation}`, JSON.stringify(args));
+
+/** Return an operation's response, and pass each item that the operation streams to `onItem`, until `signal` aborts. */
 export async function stream(operation, args, onItem, signal) {
   const response = await request(`/v1/op/${operation}`, { method: 'POST', body: JSON.stringify(args), signal, headers: { Accept: 'application/x-ndjson' } });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -67,7 +92,7 @@ export async function stream(operation, args, onItem, signal) {
 
 export const download = async (file) => (await request(`/v1/files/${encodeURIComponent(file)}`)).blob();
 
-export const upload = (node, file) => post(`/v1/files?${new URLSearchParams({ node, name: file.name })}`, file);
+export const upload = (node, file) => postOnce(`/v1/files?${new URLSearchParams({ node, name: file.name })}`, file, `${file.size} ${file.lastModified}`);
 
 /**
  * Call `onChange` after every event, reconnecting as needed.

@@ -18,7 +18,7 @@ export async function batch({ under, key, stage, page }) {
     h('div.heading', { 'data-key': 'heading' },
       h('h2', {}, h('span.scope', {}, data.under.title), h('span.scope', { 'aria-hidden': 'true' }, '›'), data.key),
       h('div.controls', {},
-        data.stages.failed > 0 && button('', 'retryBatch', `Retry ${data.stages.failed.toLocaleString()} failed`, name),
+        data.stages.failed > 0 && button('', 'askToRetry', `Retry ${data.stages.failed.toLocaleString()} failed`, name),
         Object.entries(FORMATS).map(([format, text]) => button('', 'downloadBatch', text, { ...name, format })))),
     h('div.batch-bar', { 'data-key': 'bar' }, stageFilter(data, stage), data.count > ROWS && pager(data)),
     earlierInputs(data.tasks, data.size),

@@ -2,7 +2,8 @@
 
 import { alertLine } from './alerts.js';
 import { COLUMNS, dueDate, fetchColumns, hasFailed, noMatches, noTasks, owner, reason, showMore, shownColumns } from './cards.js';
-import { button, closeMenu, focusOn, h, openMenu } from './dom.js';
+import { requireUntaken } from './decisions.js';
+import { button, closeMenu, focusOn, h, openMenu, showError } from './dom.js';
 import { isFiltered, toolbar } from './filters.js';
 import { time } from './format.js';
 import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
@@ -46,7 +47,7 @@ function column(name, data, isShown) {
 function card(name, task) {
   const progress = name === 'claimed' && task.progress;
   const tags = [name !== 'ended' && priorityBadge(task.priority), ...task.labels.map(label)].filter(Boolean);
-  return h('li.card', { 'data-key': task.id, 'data-task': task.id, 'data-in': name, 'data-failed': hasFailed(task), draggable: 'true' },
+  return h('li.card', { 'data-key': task.id, 'data-task': task.id, 'data-in': name, 'data-seen': task.stage, 'data-failed': hasFailed(task), draggable: 'true' },
     h('p.meta', {}, stageIcon(task.stage), h('code', {}, task.short), task.parent && h('span.parent', {}, task.parent)),
     taskLink(task),
     reason(task),
@@ -64,6 +65,7 @@ async function move(element, target) {
     const isRetry = name === 'ready' && 'failed' in element.dataset;
     return perform(isRetry ? 'redrive' : operation, isRetry ? { node } : { ...args, node }, `${title}: ${text}`, undo);
   };
+  await requireUntaken(node, element.dataset.seen, COLUMNS[target][1]);
   const isMoved = await write(target, element.dataset.in === 'ready' && (() => write('ready')));
   if (isMoved) setTimeout(() => document.activeElement === document.body && focusOn(node, 'moveMenu'), 300);
 }
@@ -102,7 +104,7 @@ document.addEventListener('dragover', (event) => {
 });
 document.addEventListener('drop', (event) => {
   event.preventDefault();
-  if (dropTarget(event)) move(dragged, dropTarget(event));
+  if (dropTarget(event)) move(dragged, dropTarget(event)).catch(showError);
 });
 document.addEventListener('dragend', () => {
   dragged = null;

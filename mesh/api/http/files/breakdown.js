@@ -1,8 +1,9 @@
 // The subtasks that an agent proposes for a goal: their graph, and what each may change.
 
-import { call } from './api.js';
+import { write } from './api.js';
 import { canvas, curve, layOut, shorten, translation } from './diagram.js';
 import { button, draw, h, island, notify, svg } from './dom.js';
+import { discard, seenIn } from './drafts.js';
 import { markdown } from './markdown.js';
 import { taskLink } from './parts.js';
 import { refresh, toTask, written } from './router.js';
@@ -32,13 +33,16 @@ const editor = ({ id: node, acceptance_criteria: criteria, files }) => h('form.e
   h('div.actions', {}, h('button.primary', {}, 'Save'), button('', 'editSubtask', 'Cancel', { node })));
 
 export const actions = {
-  editSubtask({ dataset: { node } }) {
+  editSubtask({ dataset: { node }, form }) {
+    if (form) discard(form);
     if (!editing.delete(node)) editing.add(node);
     refresh();
   },
-  async saveSubtask({ dataset: { node }, criteria, paths }) {
-    if (paths.value !== paths.defaultValue) await call('breakdown_files', { node, patterns: paths.value.replaceAll('\n', ','), person: true });
-    if (criteria.value !== criteria.defaultValue) await call('update', { node, set: [['acceptance_criteria', criteria.value]] });
+  async saveSubtask(form) {
+    const { dataset: { node }, criteria, paths } = form;
+    if (paths.value !== seenIn(paths)) await write('breakdown_files', { node, patterns: paths.value.replaceAll('\n', ','), person: true });
+    if (criteria.value !== seenIn(criteria)) await write('update', { node, set: [['acceptance_criteria', criteria.value]], seen: [['acceptance_criteria', seenIn(criteria)]] });
+    discard(form);
     editing.delete(node);
     notify('Saved');
     written();

@@ -1,7 +1,7 @@
 // Text with conflicting concurrent edits: both versions side by side, and the choice between them.
 
 import { call } from './api.js';
-import { button, h } from './dom.js';
+import { button, h, notify } from './dom.js';
 import { markdown } from './markdown.js';
 import { background, perform, written } from './router.js';
 
@@ -35,7 +35,10 @@ export const actions = {
     const current = (await call('show', { node })).fields[field] ?? '';
     const kept = { first, second, both: first + second }[choice];
     const text = current.replace(CONFLICT, (match, left, right) => (left === first && right === second ? kept : match));
-    if (text === current) written();
-    else await perform('update', { node, set: [[field, text || null]] }, 'Conflict resolved');
+    if (text === current) {
+      notify('That conflict is already resolved');
+      return written();
+    }
+    return perform('update', { node, set: [[field, text || null]], seen: [[field, current]] }, 'Conflict resolved');
   },
 };

@@ -1,6 +1,7 @@
 // Correcting a task: a message to its agent, or the revert of what it has landed.
 
 import { button, h } from './dom.js';
+import { sendText } from './drafts.js';
 import { sentence, time } from './format.js';
 import { excerpt } from './markdown.js';
 import { tag } from './outcomes.js';
@@ -24,23 +25,24 @@ let reverted;
 
 export const correctionTag = ({ state }) => tag(...(STATES[state] ?? [state, 'plain']));
 
-export function messageBox({ id: node, stage, corrections }) {
+export function messageBox({ id: node, stage, corrections, run_by: runBy }) {
   const outlook = told?.node === node && corrections.findLast(({ kind }) => kind === 'message')?.state !== 'seen'
     && h('p.meta', { role: 'status' }, `→ ${sentence(told.outlook)}`);
-  if (!(stage in BOXES)) return outlook && stage !== 'done' && h('section.callout', { 'data-key': 'told', 'data-tone': 'plain' }, outlook);
+  // A Python handler has no prompt, and only `mesh work` can interrupt its agent.
+  if (!(stage in BOXES) || (stage === 'running' && runBy === 'handler')) return outlook && stage !== 'done' && h('section.callout', { 'data-key': 'told', 'data-tone': 'plain' }, outlook);
   const [title, now] = BOXES[stage];
   return h('section.callout.tell', { 'data-key': 'tell', 'data-tone': 'plain' },
     h('h3', {}, title),
     corrections.length > 0 && h('ul.corrections', { 'data-key': 'corrections' }, corrections.slice(-SHOWN_MAX).map((one) => h('li', {},
       h('span.summary', {}, one.text ? excerpt(one.text) : `Edited ${one.fields.join(', ').replaceAll('_', ' ')}`), time(one.at), correctionTag(one)))),
     outlook,
-    composer('tell', node, 'What should it do differently?', [button('', 'tellNow', now), h('button.primary', {}, 'Send')], { node }));
+    composer('tell', node, 'What should it do differently?', [(stage !== 'running' || runBy === 'worker') && button('', 'tellNow', now), h('button.primary', {}, 'Send')], { node }));
 }
 
-async function tell({ dataset: { node }, text }, now) {
-  const sent = await perform('tell', { to: node, text: text.value, now }, 'Message sent');
+async function tell(form, now) {
+  const { node } = form.dataset;
+  const sent = await sendText(form, (text) => perform('tell', { to: node, text, now }, 'Message sent'));
   if (!sent) return;
-  text.value = '';
   // The command line's hints name its option.
   told = { node, outlook: sent.outlook.replace(/; --now .*/, '') };
   refresh();
@@ -65,8 +67,9 @@ export function revertBox({ id: node, landing, reverts, stage }) {
 export const actions = {
   tell: (form) => tell(form, false),
   tellNow: ({ form }) => form.reportValidity() && tell(form, true),
-  async revert({ dataset: { node }, text }) {
-    const reopened = await perform('reopen', { node, revert: true, reason: text.value }, 'Revert queued');
+  async revert(form) {
+    const { node } = form.dataset;
+    const reopened = await sendText(form, (reason) => perform('reopen', { node, revert: true, reason }, 'Revert queued'));
     if (!reopened) return;
     reverted = { node, ...reopened };
     refresh();

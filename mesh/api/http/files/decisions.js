@@ -1,7 +1,8 @@
 // A person's actions on a task (answer, approve, reject, retry, pause), in the inbox or on the task.
 
-import { call } from './api.js';
-import { button, h } from './dom.js';
+import { call, write } from './api.js';
+import { button, closeMenu, h, openConfirmation } from './dom.js';
+import { sendText } from './drafts.js';
 import { sentence } from './format.js';
 import { clearNotes, withNotes } from './notes.js';
 import { composer } from './parts.js';
@@ -10,9 +11,14 @@ import { perform } from './router.js';
 
 /** The approvals after which an agent runs. */
 const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
+/** The stages in which a new status would undo somebody's work or decision. */
+const TAKEN = new Set(['running', 'review', 'landing', 'done', 'cancelled']);
 
 /** A question is shown as it was written. Markdown would turn `2*15*10` into 21510. */
 export const questionText = (text) => h('p.text.question', {}, text);
+
+/** The word with which a question was answered. A `repeat` is stored as a yes. */
+export const answerText = ({ repeat, answer: { text } }) => (repeat && text === 'yes' ? 'repeat' : text);
 
 /** A form that answers one `question` of a task, or without one all that are open. */
 export function answerForm(node, { id: question, confirmation, repeat, deadline, approvers, moved } = {}) {
@@ -30,9 +36,16 @@ function whoMaySay(word, approvers, moved) {
   return `Only a member with the permission APPROVE${places} may say ${word}: ${approvers.join(', ') || 'none has it here'}`;
 }
 
+/** Refuse to move a task that has been taken or ended since the page showed it, unless it is where it should go. */
+export async function requireUntaken(node, seen, wanted) {
+  const { stage } = await call('show', { node });
+  if (TAKEN.has(stage) && ![seen, wanted].includes(stage)) throw new Error(`The task’s stage is “${stage}” by now, so nothing was changed`);
+}
+
 export const actions = {
-  async answer({ dataset: { node, question }, text }) {
-    if (await perform('answer', { node, question, text: text.value }, 'Answer sent')) text.value = '';
+  answer(form) {
+    const { node, question } = form.dataset;
+    return sendText(form, (text) => perform('answer', { node, question, text }, 'Answer sent'));
   },
   confirm: ({ dataset: { node, question, word } }) => perform('answer', { node, question, text: word }, `You said ${word}`),
   // The commit on the screen is sent along, so that a newer commit is not approved unseen.
@@ -41,18 +54,23 @@ export const actions = {
     const text = withNotes(node, form?.text?.value);
     const isAhead = WORK_AHEAD.has(about);
     // First, so that no agent starts without it.
-    if (text) await (isAhead ? call('tell', { to: node, text }) : call('comment', { node, text }));
-    form?.reset();
+    const sendNote = () => (isAhead ? write('tell', { to: node, text }) : write('comment', { node, text }));
+    if (text) await (form ? sendText(form, sendNote) : sendNote());
     clearNotes(node);
     const fate = isAhead ? 'Your note goes to the agents' : 'Your note is a comment, on which no agent acts; reopen the task to have it changed';
     await perform('review', { node, commit, approve: true, person: true }, text ? `Approved. ${fate}` : 'Approved');
   },
-  async reject({ dataset: { node, commit }, text }) {
-    if (!await perform('review', { node, commit, reject: withNotes(node, text.value), person: true }, 'Changes requested')) return;
-    text.value = '';
-    clearNotes(node);
+  async reject(form) {
+    const { node, commit } = form.dataset;
+    const send = (text) => perform('review', { node, commit, reject: withNotes(node, text), person: true }, 'Changes requested');
+    if (await sendText(form, send)) clearNotes(node);
   },
-  retry: ({ dataset: { node } }) => perform('redrive', { node }, 'Queued for another attempt'),
+  askToRetry: (anchor) => openConfirmation(anchor, 'Retry all of these failed tasks?',
+    'What their failed runs have done may be done again.', 'retry', 'Retry them', { node: anchor.dataset.node, batch: anchor.dataset.batch }),
+  retry({ dataset: { node, batch } }) {
+    closeMenu();
+    return perform('redrive', { node, batch }, 'Queued for another attempt');
+  },
   pause: ({ dataset: { node } }) => perform('pause', { node }, 'Paused; running tasks will finish'),
   resume: ({ dataset: { node } }) => perform('resume', { node }, 'Resumed'),
 };

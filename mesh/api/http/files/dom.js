@@ -142,14 +142,15 @@ export function saveFile(name, parts) {
 
 const menu = document.getElementById('menu');
 
-/** Show a popover below `anchor`. */
+/** Show a popover below `anchor`, or else above it. One that covered it would get the second tap of a double tap. */
 export function openMenu(anchor, title, content) {
   menu.replaceChildren(h('div', {}, h('p', { id: 'menu-title' }, title), content));
   menu.showPopover();
   const box = anchor.getBoundingClientRect();
   // It stays on the screen when that is turned or resized.
   menu.style.left = `clamp(8px, ${box.right - menu.offsetWidth}px, 100vw - ${menu.offsetWidth + 8}px)`;
-  menu.style.top = `${Math.max(8, Math.min(box.bottom + 4, innerHeight - menu.offsetHeight - 8))}px`;
+  const hasRoom = box.bottom + menu.offsetHeight + 12 <= innerHeight;
+  menu.style.top = `${Math.max(8, hasRoom ? box.bottom + 4 : box.top - menu.offsetHeight - 4)}px`;
   menu.querySelector('input, button:enabled')?.focus();
 }
 
@@ -159,6 +160,10 @@ export const closeMenu = () => menu.hidePopover();
 export const openPrompt = (anchor, title, act, label) => openMenu(anchor, title, h('form.inline', { 'data-submit': act },
   h('input', { name: 'text', required: true, maxlength: 100, autocomplete: 'off', 'aria-labelledby': 'menu-title' }),
   h('button.primary', {}, label)));
+
+/** Ask before the action `act`, which gets `data` as its dataset. */
+export const openConfirmation = (anchor, title, text, act, label, data) => openMenu(anchor, title, h('div.editor', {},
+  h('div', {}, text), button('.primary', act, label, data)));
 
 /** Confirm an action, briefly on screen and to screen readers. */
 export function notify(text, undo) {

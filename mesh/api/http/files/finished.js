@@ -9,30 +9,26 @@ import { panel, stageIcon, taskLink } from './parts.js';
 /** The node lists at least this many tasks, if there are as many. */
 const LISTED_MAX = 20;
 
-/** The tasks that were done, without the checks of gates. */
-export const doneCount = ({ done, checks_done: checks }) => done.count - checks;
-
 export const goalState = ({ judgement, done, subtasks, assumed }) => [judgement
   ? [h('div.tags', {}, verdictTag(judgement)), judgement.criteria.filter(({ is_met: isMet }) => isMet === false).map(({ text }) => remark('Open', text))]
   : h('p.summary', {}, subtasks ? `Open, ${done} of ${plural(subtasks, 'subtask')} done` : 'Open, not planned yet'),
 assumed.map((text) => remark('Assumed', text))];
 
-export function finishedWork(summary) {
-  const total = doneCount(summary);
-  const inBatches = summary.done.in_batches;
+export function finishedWork(report) {
+  const { finished: total, finished_in_batches: inBatches } = report.work;
   // A batch has its own panel, and any twenty of its tasks would say nothing.
-  const tasks = summary.finished_work.filter(({ batch }) => batch == null);
+  const tasks = report.finished_work.filter(({ batch }) => batch == null);
   const unlisted = total - inBatches - tasks.length;
   return panel('Done', total, total === 0 ? h('p.none', {}, 'Nothing was finished in this period.') : h('ul.rows.finished', {},
     tasks.map((task) => h('li', { 'data-key': task.id }, stageIcon(task.landing?.status === 'no_changes' ? null : 'done'), h('div.body', {}, taskLink(task), details(task)), time(task.at))),
     tasks.length >= LISTED_MAX && unlisted > 0 && h('li.none', {}, `and ${unlisted.toLocaleString()} more`),
     inBatches > 0 && h('li.none', {}, `${total > inBatches ? 'and ' : ''}${inBatches.toLocaleString()} in batches`),
-    unread(summary) && h('li.none', {}, `${unread(summary)} of earlier tasks are left out. Choose a shorter period.`)));
+    unread(report) && h('li.none', {}, `${unread(report)} of earlier tasks are left out. Choose a shorter period.`)));
 }
 
-function unread(summary) {
-  if (summary.are_landings_partial) return 'The landings, flags, assumptions and notes';
-  return summary.are_remarks_partial && 'The assumptions and notes';
+function unread(report) {
+  if (report.are_landings_partial) return 'The landings, flags, assumptions and notes';
+  return report.are_remarks_partial && 'The assumptions and notes';
 }
 
 const remark = (label, text) => h('p.remark', {}, h('b', {}, `${label}: `), text);

@@ -1,21 +1,28 @@
 // The form that creates or edits an item.
 
-import { call, upload } from './api.js';
+import { ApiError, call, upload, write } from './api.js';
 import { isImage, picture } from './attachments.js';
 import { button, draw, h, island, notify } from './dom.js';
+import { discard, hasDraft, keep, seenIn } from './drafts.js';
 import { bytes } from './format.js';
 import { PRIORITIES, select } from './parts.js';
 import { refresh, route, toTask, written } from './router.js';
 
 const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
+const TEXTS = new Set(['title', 'description', 'acceptance_criteria']);
 const LISTS = new Set(['labels', 'assignees', 'depends_on']);
+const EDITABLE = [...TEXTS, ...LISTS, 'priority', 'due', 'under'];
 const KINDS = ['task', 'project', 'folder', 'document', 'issue'];
 const PROJECTS_MAX = 100;
 const LAST_PROJECT_KEY = 'mesh-project';
 /** A new task is deferred until its files have arrived, so that no worker starts without them. */
 const UPLOADING = ['not_before', 'in 365 days'];
+/** The key of the last form. Its state below lasts as long as its draft. */
+let formKey;
 let edited;
+/** The arguments of a creation whose response is missing, and the values that it had. */
+let unanswered;
 /** Whether `edited` is a task that this form has created and deferred. */
 let isHeld;
 /** The files to upload, by name. */
@@ -52,12 +59,10 @@ export async function openForm({ task, under }) {
     call('tree', { depth: 3, limit: 500 }).catch(() => []),
     parentId ? call('show', { node: parentId }) : null,
   ]);
-  [edited, isHeld] = [task, false];
-  chosen.clear();
   sheet.dataset.form = 'open';
   const values = { ...valuesOf(task), under: parent?.path ?? '/' };
   const input = (text, name, attributes) => h('label', {}, text, h('input', { name, value: values[name], autocomplete: 'off', ...attributes }));
-  const form = h('form.editor', { 'data-submit': 'save' },
+  const form = h('form.editor', { 'data-submit': 'save', 'data-key': task ? `edit task ${task.id}` : `new task ${under}` },
     h('div.top', {}, h('h2', { id: 'sheet-title' }, task ? 'Edit' : 'New task'),
       button('.ghost.close', 'closeForm', '✕', {}, { 'aria-label': 'Close' })),
     input('Title', 'title', { required: true, maxlength: 1000 }),
@@ -77,12 +82,21 @@ export async function openForm({ task, under }) {
       input('Labels', 'labels', { placeholder: 'Separated by commas' })),
     h('datalist', { id: 'places' }, items.filter((item) => item.children || !item.stage).map(({ path }) => h('option', { value: path }))),
     input('Depends on', 'depends_on', { placeholder: 'Ids or paths, separated by commas' }),
-    h('div.actions', {}, h('button.primary', {}, task ? 'Save' : 'Create'), button('', 'closeForm', 'Cancel')));
+    h('div.actions', {}, h('button.primary', {}, task ? 'Save' : 'Create'), button('', 'closeForm', 'Cancel', { discards: true })));
+  // The draft of a save that is still uploading has become an item.
+  if (uploading > 0) discard(form);
+  if (task || form.dataset.key !== formKey || !hasDraft(form)) {
+    [edited, isHeld, unanswered] = [task, false, null];
+    chosen.clear();
+  }
+  formKey = form.dataset.key;
+  if (hasDraft(form)) form.firstChild.after(h('p.meta', {}, 'This has the changes that you have not saved. Cancel discards them.'));
   // A spreadsheet's cells come as text and as a picture, and the text is what was meant.
   form.addEventListener('paste', (event) => ['text/plain', 'text/html'].every((type) => event.clipboardData.getData(type)) || take(event, event.clipboardData));
   form.addEventListener('drop', (event) => take(event, event.dataTransfer));
   form.addEventListener('dragover', (event) => event.dataTransfer.types.includes('Files') && event.preventDefault());
   sheetContent.replaceChildren(form);
+  choose();
   if (!sheet.open) sheet.showModal();
   form.elements.title.focus();
 }
@@ -112,7 +126,8 @@ function leaveForm() {
 
 export const actions = {
   new: () => openForm({ under: route().under }),
-  closeForm() {
+  closeForm({ dataset, form }) {
+    if (dataset.discards) discard(form);
     if (!route().task) return sheet.close();
     leaveForm();
     return refresh();
@@ -125,11 +140,11 @@ export const actions = {
     chosen.delete(dataset.name);
     choose();
   },
-  /** After a failed upload, the next try goes on with the item that exists by then. */
+  /** After a failed upload or a lost response, the next try goes on with the item that exists by then. */
   async save(form) {
-    const [isNew, files] = [!edited || isHeld, [...chosen.values()]];
-    if (edited) await update(edited, read(form));
-    else edited = await create(read(form));
+    const [isNew, files] = [Boolean(form.elements.kind), [...chosen.values()]];
+    if (!edited) edited = await create(form);
+    const warnings = await update(edited.id, form);
     const [{ id }, mustRelease] = [edited, isHeld];
     uploading += 1;
     try {
@@ -138,26 +153,32 @@ export const actions = {
         await upload(id, file).catch((error) => {
           throw Object.assign(error, { message: `${file.name} is not attached${mustRelease ? ', so the task waits' : ''}: ${error.message}` });
         });
+        if (chosen.get(file.name) === file) chosen.delete(file.name);
       }
-      if (mustRelease) await call('update', { node: id, set: [[UPLOADING[0], null]] });
+      if (mustRelease) await write('update', { node: id, set: [[UPLOADING[0], null]] });
     } finally {
       uploading -= 1;
     }
+    // The draft may by now be that of a form which was opened during the upload.
+    if (form.isConnected || sheetContent.firstChild?.dataset.key !== form.dataset.key) discard(form);
     if (form.isConnected) leaveForm();
-    notify(isNew ? 'Created' : 'Saved');
+    notify([isNew ? 'Created' : 'Saved', ...warnings].join('. '));
     if (isNew) location.hash = toTask(id);
     written();
   },
 };
 
 /** A date with a time is in the browser's zone; words such as "fri" are in the node's. */
-function read(form) {
-  const values = Object.fromEntries(new FormData(form));
-  // Each line of a new item's criteria is one of a list, unless it is indented.
-  if (!edited || isHeld) values.acceptance_criteria = values.acceptance_criteria.trim().replace(/^(?=\S)(?![-*] |\d+[.)] )/gm, '- ');
-  if (!/^\d{4}-\d\d-\d\d \d\d:\d\d$/.test(values.due) || values.due === valuesOf(edited).due) return values;
-  return { ...values, due: new Date(values.due.replace(' ', 'T')).toISOString() };
+function instant(text) {
+  if (!/^\d{4}-\d\d-\d\d \d\d:\d\d$/.test(text)) return text;
+  const date = new Date(text.replace(' ', 'T'));
+  // A browser takes 30 February for a day in March.
+  if (Number.isNaN(date.getTime()) || localTime(date) !== text) throw new Error(`There is no such date or time: ${text}`);
+  return date.toISOString();
 }
+
+/** Each line of a new item's criteria is one of a list, unless it is indented. */
+const asList = (text) => text.trim().replace(/^(?=\S)(?![-*] |\d+[.)] )/gm, '- ');
 
 const split = (text) => text.split(',').map((part) => part.trim()).filter(Boolean);
 
@@ -167,22 +188,51 @@ function localTime(at) {
   return shifted.toISOString().slice(0, 16).replace('T', ' ');
 }
 
-async function create({ title, description, acceptance_criteria: criteria, goal, kind, priority, under, labels, assignees, due, depends_on: after }) {
-  const set = [['description', description], ['acceptance_criteria', criteria], ['labels', split(labels)], ['assignees', split(assignees)], ['due', due]]
-    .filter(([, value]) => value.length);
-  const what = goal ? { kind: 'task', breakdown: true } : { kind };
-  isHeld = what.kind === 'task' && chosen.size > 0;
-  const item = await call('create', { title, ...what, priority, set: isHeld ? [...set, UPLOADING] : set, after: split(after), under });
+/** Create the item. If an earlier try has had no response, repeat that one, since it may have succeeded. */
+async function create(form) {
+  const criteria = form.elements.acceptance_criteria;
+  criteria.value = asList(criteria.value);
+  const values = Object.fromEntries(new FormData(form));
+  unanswered ??= { values, args: creation(values) };
+  const { values: sent, args } = unanswered;
+  const { data: item } = await write('create', args).catch((error) => {
+    if (error instanceof ApiError) unanswered = null;
+    throw error;
+  });
+  isHeld = args.set.includes(UPLOADING);
+  for (const name of EDITABLE) keep(form.elements[name], sent[name]);
   localStorage.setItem(LAST_PROJECT_KEY, item.parent);
   return item;
 }
 
-/** Write only the fields that were changed here, because others may have changed the rest. */
-async function update(task, values) {
-  const before = valuesOf(task);
-  const set = Object.keys(before).filter((name) => values[name] !== before[name])
-    .map((name) => [name, LISTS.has(name) ? split(values[name]) : values[name] || null]);
-  if (set.length) await call('update', { node: task.id, set });
-  const parentPath = task.path.split('/').slice(0, -1).join('/') || '/';
-  if (task.parent && values.under !== parentPath) await call('move', { node: task.id, under: values.under });
+function creation({ title, description, acceptance_criteria: criteria, goal, kind, priority, under, labels, assignees, due, depends_on: after }) {
+  const set = [['description', description], ['acceptance_criteria', criteria], ['labels', split(labels)], ['assignees', split(assignees)], ['due', instant(due)]]
+    .filter(([, value]) => value.length);
+  const what = goal ? { kind: 'task', breakdown: true } : { kind };
+  const mustHold = what.kind === 'task' && chosen.size > 0;
+  return { title, ...what, priority, set: mustHold ? [...set, UPLOADING] : set, after: split(after), under };
+}
+
+/** Write what was changed here, all or nothing, and keep what others have changed. Returns the warnings. */
+async function update(node, form) {
+  const changed = EDITABLE.map((name) => form.elements[name]).filter((field) => field.value !== seenIn(field));
+  const args = { node, set: [], add: [], remove: [], seen: [] };
+  for (const field of changed) {
+    const { name, value } = field;
+    if (name === 'under') args.under = value;
+    else if (LISTS.has(name)) {
+      const [before, after] = [split(seenIn(field)), split(value)];
+      args.add.push(...after.filter((one) => !before.includes(one)).map((one) => [name, one]));
+      args.remove.push(...before.filter((one) => !after.includes(one)).map((one) => [name, one]));
+    } else args.set.push([name, (name === 'due' ? instant(value) : value) || null]);
+    if (TEXTS.has(name)) args.seen.push([name, seenIn(field)]);
+  }
+  if (!args.under && args.set.length + args.add.length + args.remove.length === 0) return [];
+  const { warnings = [] } = await write('update', args).catch(async (error) => {
+    if (error.code !== 'conflict' || !changed.includes(form.elements.title)) throw error;
+    keep(form.elements.title, (await call('show', { node })).title);
+    throw Object.assign(error, { hint: 'save again to replace it' });
+  });
+  for (const field of changed) keep(field, field.value);
+  return warnings;
 }

@@ -52,6 +52,7 @@ const KEYS = {
 let previousKey;
 document.addEventListener('keydown', (event) => {
   const { key, target } = event;
+  if (event.isComposing) return;
   if (key === 'Enter' && (event.ctrlKey || event.metaKey)) target.form?.requestSubmit();
   const isTyping = target.matches('input:not([type="checkbox"]), textarea, select');
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey || document.querySelector('dialog[open], :popover-open')) return;

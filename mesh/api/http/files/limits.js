@@ -1,9 +1,10 @@
 // The controls in the header that bound a night's work: the budget, and stopping everything.
 
 import { call } from './api.js';
-import { button, closeMenu, draw, h, openMenu } from './dom.js';
+import { button, closeMenu, draw, h, openConfirmation, openMenu } from './dom.js';
 import { defaultProject } from './form.js';
 import { duration, money, plural } from './format.js';
+import { watchingPlaces } from './presses.js';
 import { background, perform, route } from './router.js';
 
 const DAY_S = 86_400;
@@ -12,12 +13,13 @@ let edited;
 
 export function drawLimits() {
   const isPaused = background('stopped', 'show', { node: '/' })?.status === 'paused';
-  draw(document.getElementById('limits'), [
+  const container = document.getElementById('limits');
+  watchingPlaces(container, () => draw(container, [
     button('', 'openBudget', 'Budget'),
     // After a plain pause, runs are still there to be stopped.
     button('', 'askToStop', 'Stop all', { node: '/' }),
     isPaused && button('.warn', 'resume', 'Paused: resume', { node: '/' }),
-  ]);
+  ]));
 }
 
 const period = (seconds) => (seconds == null ? 'in total' : seconds === DAY_S ? 'per day' : `per ${duration(seconds)}`);
@@ -38,12 +40,12 @@ export const actions = {
       h('button.primary', {}, 'Set budget')));
   },
   async setBudget({ cost, runs, hard }) {
-    const number = ({ value }) => (value === '' ? null : Number(value));
+    // A limit that is left out stays as it is, also if a colleague has changed it meanwhile.
+    const number = ({ value, defaultValue }) => (value === '' || value === defaultValue ? null : Number(value));
     if (await perform('budget_set', { node: edited, cost: number(cost), runs: number(runs), hard: hard.checked }, 'Budget set')) closeMenu();
   },
-  askToStop: (anchor) => openMenu(anchor, 'Stop everything?', h('div.editor', {},
-    h('div', {}, 'Runs and landings stop in every project, on every machine that can be reached. Their work is kept until you resume.'),
-    button('.primary', 'stopAll', 'Stop now'))),
+  askToStop: (anchor) => openConfirmation(anchor, 'Stop everything?',
+    'Runs and landings stop in every project, on every machine that can be reached. Their work is kept until you resume.', 'stopAll', 'Stop now'),
   async stopAll() {
     closeMenu();
     await perform('pause', { node: '/', now: true }, ({ stopping, continuing, unreached }) => [

@@ -21,6 +21,7 @@ import { mesh } from './mesh.js';
 import * as notes from './notes.js';
 import * as overview from './overview.js';
 import { empty } from './parts.js';
+import { asOnePress, watchingPlaces } from './presses.js';
 import { queue } from './queue.js';
 import { followRights, loadRights, restrict } from './rights.js';
 import { changed, refresh, route, start } from './router.js';
@@ -74,20 +75,22 @@ async function render(address) {
   if (key !== drawnKey) main.replaceChildren();
   drawnKey = key;
   main.dataset.view = address.view;
-  draw(main, content);
+  watchingPlaces(main, () => {
+    draw(main, content);
+    selection.sync();
+    restrict();
+  });
   sidebar.drawSidebar(address);
   limits.drawLimits();
-  selection.sync();
-  restrict();
   return true;
 }
 
-/** Run an action. A form stays disabled meanwhile, so that a double click does not submit it twice. */
+/** Run an action, unless its control is running it already. */
 async function run(name, element) {
   if (element.isRunning || 'denied' in element.dataset) return;
   element.isRunning = true;
   try {
-    await ACTIONS[name](element);
+    await asOnePress(() => ACTIONS[name](element));
   } catch (error) {
     showError(error);
   } finally {

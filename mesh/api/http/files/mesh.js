@@ -12,7 +12,7 @@ import { fleetSummary, linkState, machineName, otherMachines, topology } from '.
 
 const PERIODS = { '1h': '1 hour', '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
 const STEPS = { '1h': 30, '1d': 24, '7d': 28, '30d': 30 };
-const TOTALS = ['Attempts', 'Done', 'Failed', 'Time', 'Tokens', 'Cost'];
+const TOTALS = ['Runs', 'Tasks done', 'Failed runs', 'Time', 'Tokens', 'Cost'];
 
 export async function mesh(address) {
   const since = address.since in PERIODS ? address.since : '1d';

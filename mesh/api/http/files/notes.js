@@ -1,6 +1,7 @@
 // Comments on the lines of a diff. They stay in this browser until they are sent as one request for changes.
 
 import { button, h } from './dom.js';
+import { sendText } from './drafts.js';
 import { plural } from './format.js';
 import { perform, refresh } from './router.js';
 
@@ -66,8 +67,9 @@ export const notesBar = ({ id: node, stage, fields }) => hasNotes(node) && h('di
 export const actions = {
   discardNotes: ({ dataset }) => clearNotes(dataset.node),
   async sendNotes({ dataset: { node, at, commit } }) {
-    const field = document.querySelector('[data-submit="reject"] textarea');
-    const request = (REQUESTS[at] ?? REQUESTS.other)[1](node, withNotes(node, field?.value), commit);
-    if (await perform(...request, ({ outlook }) => (outlook ? `Sent: ${outlook}` : 'Changes requested'))) clearNotes(node);
+    const form = document.querySelector('[data-submit="reject"]');
+    const [, request] = REQUESTS[at] ?? REQUESTS.other;
+    const send = (text) => perform(...request(node, withNotes(node, text), commit), ({ outlook }) => (outlook ? `Sent: ${outlook}` : 'Changes requested'));
+    if (await (form ? sendText(form, send) : send())) clearNotes(node);
   },
 };

@@ -1,14 +1,14 @@
 // The overview: what has happened since the last visit, and the inbox of what needs a person.
 
 import { alertLine, staleLine } from './alerts.js';
-import { call } from './api.js';
+import { call, write } from './api.js';
 import { batches, batchesLast } from './batches.js';
 import { hasFailed, noTasks, shownColumns } from './cards.js';
 import { conflicted } from './conflicts.js';
-import { answerForm, questionText } from './decisions.js';
 import { button, h } from './dom.js';
+import { sendText } from './drafts.js';
 import { hasRepositories } from './features.js';
-import { doneCount, finishedWork, goalState } from './finished.js';
+import { finishedWork, goalState } from './finished.js';
 import { compact, costOf, duration, lastLine, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
 import { budget } from './mesh.js';
@@ -16,6 +16,7 @@ import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.j
 import { composer, count, figure, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { allowances, costliest, models, progress } from './progress.js';
 import { stacked } from './pulls.js';
+import { keyOf, questionBody, questionRows } from './questions.js';
 import { pullRow } from './queue.js';
 import { may } from './rights.js';
 import { background, perform, refresh, to, toTask } from './router.js';
@@ -28,8 +29,9 @@ const SHOWN_MAX = 10;
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
 const CAUSES = { unknown_outcome: 'Unknown outcome', unread_message: 'Unread message', pruned_reopened: 'Reopened after a pruning', pruned_written: 'Late writes', archived_unseen: 'Archived unseen', erased_written: 'Late writes', outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
+/** The causes whose tasks have rows of their own in the inbox. */
+const LISTED = new Set(['question', 'failed', 'blocked', 'conflicting_edits']);
 /** What a review is about, unless it is a delivery or a breakdown. */
-const UNTAKEN = new Set(['outside', 'untaken', 'no_worker', 'file_away']);
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
 /** A longer absence starts a new visit. */
 const AWAY_MS = 30 * 60_000;
@@ -68,24 +70,25 @@ export async function overview({ under, since }) {
     call('review', { node: under }),
     call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
   ]);
-  const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
   const report = background('report', 'report', { node: under, since: start });
   const isSwarm = under && background('scope', 'show', { node: under, answer: 'short' })?.kind === 'swarm';
   const swarm = isSwarm && background('swarm', 'swarm_summary', { under, since: start });
   const { queues } = causes.some(isPull) ? await call('report', { node: under, queue: true }) : { queues: [] };
   const { columns } = board;
-  // Only the report looks at ready tasks.
-  const untaken = report?.causes.filter(({ code }) => UNTAKEN.has(code)) ?? [];
-  const others = causes.filter((cause) => !untaken.some(({ key }) => key === cause.key));
-  const items = inbox([...others, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
+  // The report comes later, and only it looks at all open tasks and at the alerts.
+  const reported = report?.causes.filter(({ code }) => !LISTED.has(code)) ?? [];
+  const others = causes.filter((cause) => !reported.some(({ key }) => key === cause.key));
+  const asked = outsideBatchesFirst(questions, report).filter(({ task }) => !reviews.some(({ id }) => id === task.id));
+  const alerts = alertLine();
+  const items = inbox([...others, ...reported], asked, await questionRows(asked, SHOWN_MAX, under), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
   const slowed = causes.filter(({ code }) => code === 'worker_slowed');
   const snoozing = causes.filter(({ code }) => code === 'only_snoozing');
   const hosts = causes.filter(({ code }) => code === 'hosts_missing');
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
-    staleLine(summary?.stale),
-    alertLine(),
+    staleLine(report?.stale),
+    alerts,
     report?.tenant?.wait && h('p.alerts.stale', { 'data-key': 'tenant', role: 'status' }, `This tenant starts no further task: ${report.tenant.wait.message}.`),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', hasRepositories() ? 'in review or landing' : 'in review'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', may('retry', under ?? '/') ? 'for you' : 'for a person']]
@@ -98,25 +101,30 @@ export async function overview({ under, since }) {
       report && !(isSwarm && !report.batches.length) && progress(report),
       !isSwarm && report && trouble(report),
       h('div.split', {},
-        h('div.stack', {}, summary && [
+        h('div.stack', {}, report && [
           hosts.length > 0 && panel('Missing hosts', null, h('ul.inbox', {}, hosts.map(causeItem))),
           slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
           snoozing.length > 0 && panel('Only snoozing', null, h('ul.inbox', {}, snoozing.map(causeItem))),
-          report && batches(report),
-          notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
-          report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
-          notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
-          finishedWork(summary),
-          notes('Returned', summary.returned, returns),
-          summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
-          notes('Cancelled', summary.cancelled_tasks, () => null),
-          summary.duplicated.count > 0 && ranTwice(summary),
+          batches(report),
+          notes('Goals', [...report.goals, ...report.open_goals], goalState),
+          report.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
+          notes('Flagged', report.flagged, ({ flags }) => flagList(flags)),
+          finishedWork(report),
+          notes('Returned', report.returned, returns),
+          failedCount(report) > 0 && outcome('Failed', 'failed', failedCount(report), report.failed),
+          notes('Cancelled', report.cancelled_tasks, () => null),
+          report.duplicates > 0 && ranTwice(report),
         ]),
         h('div.stack.aside', {},
-          panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
+          panel('Inbox', items.total, items.rows.length > 0 && h('ul.inbox', {}, items.rows), !items.total && h('p.none', {}, allClear(report, alerts))),
           report && [allowances(report), costliest(report), models(report)])),
-      metrics(summary)),
+      metrics(report)),
   ];
+}
+
+function allClear(report, alerts) {
+  if (alerts) return 'Only the alerts above need you.';
+  return report && !report.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.';
 }
 
 /** Give each review the number of tasks that wait for it, once the report has arrived. */
@@ -156,14 +164,15 @@ function pullStacks(queues) {
   return stacks.filter((stack) => stack.some(({ wait }) => isPull(wait)));
 }
 
-function metrics(summary) {
-  const metric = (name, value, note, tone) => figure(name, summary ? value(summary) : '…', summary ? note(summary) : '\u00a0', tone);
-  const failures = (data) => data.series.failures[0];
+const failedCount = ({ work }) => work.by_stage.failed ?? 0;
+
+function metrics(report) {
+  const metric = (name, value, note, tone) => figure(name, report ? value(report) : '…', report ? note(report) : '\u00a0', tone);
   return h('dl.figures', {},
-    metric('Done', (data) => doneCount(data).toLocaleString(), ({ usage, ...data }) => [
+    metric('Done', ({ work }) => work.finished.toLocaleString(), ({ usage, ...data }) => [
       `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(data) && `; ${landingCounts(data)}`]),
-    metric('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
-    metric('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
+    metric('Failed', (data) => failedCount(data).toLocaleString(), () => 'now, from any period', report && failedCount(report) > 0 && 'bad'),
+    metric('Ran twice', ({ duplicates }) => duplicates.toLocaleString(), () => 'overlapping runs'),
     metric('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage, pruned }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
       usage.estimated_cost_usd == null ? usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced` : ', estimated',
@@ -171,14 +180,14 @@ function metrics(summary) {
     ]));
 }
 
-const outcome = (title, stage, { count: total, tasks }, describe = () => null, remedy = null) => panel(title, total, h('ul.rows', {},
-  batchesLast(tasks).map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task), describe(task)), time(task.at))),
-  total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`),
+const outcome = (title, stage, total, tasks, describe = () => null, remedy = null) => panel(title, total, h('ul.rows', {},
+  batchesLast(tasks).slice(0, SHOWN_MAX).map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task), describe(task)))),
+  total > SHOWN_MAX && h('li.none', {}, `and ${(total - SHOWN_MAX).toLocaleString()} more`),
   remedy && h('li.none', {}, sentence(remedy))));
 
 const discardedText = (steps) => steps && h('p.meta', {}, `Discarded: ${steps.map(({ name, machine }) => `${name} on ${machine}`).join(', ')}`);
 
-const ranTwice = ({ duplicated, discarded_steps: steps, remedy_for_repeats: remedy }) => outcome('Ran twice', null, duplicated, ({ id }) => discardedText(steps?.[id]), remedy);
+const ranTwice = ({ duplicates, duplicated, discarded_steps: steps, remedy_for_repeats: remedy }) => outcome('Ran twice', null, duplicates, duplicated, ({ id }) => discardedText(steps?.[id]), remedy);
 
 const returns = (task) => h('p.summary', {},
   Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);
@@ -187,7 +196,7 @@ const notes = (title, tasks, describe) => tasks.length > 0 && panel(title, tasks
   batchesLast(tasks).slice(0, SHOWN_MAX).map((task) => item(task.id, null, taskLink(task), null, describe(task))),
   tasks.length > SHOWN_MAX && h('li.none', {}, `and ${(tasks.length - SHOWN_MAX).toLocaleString()} more`)));
 
-function inbox(causes, questions, reviews, pulls, stuck, under) {
+function inbox(causes, questions, questionsShown, reviews, pulls, stuck, under) {
   // The message that announces a question would repeat it.
   const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((message) => !message.to.includes('people'));
   const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
@@ -195,23 +204,23 @@ function inbox(causes, questions, reviews, pulls, stuck, under) {
   const isWorker = ({ code }) => code === 'worker_paused';
   const needing = (stacks) => stacks.flat().filter(({ wait }) => isPull(wait)).length;
   const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
-  const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
+  const blockedCount = Math.max(blocked.length, stuck.count - new Set([...questions.map(({ task }) => task), ...reviews.filter(({ about }) => about === 'files')].map(({ id }) => id)).size);
   const groups = [
     ['Obstacles', obstacles.filter((cause) => !isWorker(cause) && !isPull(cause)), causeItem],
-    ['Questions', questions.filter(({ task }) => !reviews.some(({ id }) => id === task.id)), questionItem],
+    ['Questions', questionsShown, questionItem, questions.length, null, questions.length - questionsShown.filter(({ outcome: closed }) => !closed).length, Infinity],
     ['Reviews', forPeople, reviewItem],
     ['Pull requests', pulls, (stack) => stack.map(pullRow), needing(pulls), null, needing(pulls.slice(SHOWN_MAX))],
     ['Conflicts', conflicted(under), conflictItem],
     ['Paused workers', obstacles.filter(isWorker), causeItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
-      blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
+      blocked.filter(hasFailed).length > 1 && button('.ghost', 'askToRetry', 'Retry all failed', { node: under })],
     ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
-  ].map(([title, entries, row, total = entries.length, control, rest = total - SHOWN_MAX]) => ({ title, entries, row, total, control, rest }));
+  ].map(([title, entries, row, total = entries.length, control, rest = total - SHOWN_MAX, room = SHOWN_MAX]) => ({ title, entries: entries.slice(0, room), row, total, control, rest }));
   return {
     total: groups.reduce((sum, group) => sum + group.total, 0),
-    rows: groups.filter((group) => group.total).map(({ title, entries, row, total, control, rest }) => [
+    rows: groups.filter((group) => group.total || group.entries.length).map(({ title, entries, row, total, control, rest }) => [
       h('li.divider', { 'data-key': title }, h('span', {}, title, ' ', count(total)), control),
-      entries.slice(0, SHOWN_MAX).map(row),
+      entries.map(row),
       rest > 0 && h('li.none', { 'data-key': `more ${title}` }, `and ${rest.toLocaleString()} more`),
     ]),
   };
@@ -220,8 +229,8 @@ function inbox(causes, questions, reviews, pulls, stuck, under) {
 const item = (key, symbol, top, controls, ...body) => h('li.item', { 'data-key': key }, symbol,
   h('div.body', {}, h('div.line', {}, top), body), controls && h('div.actions', {}, controls));
 
-const questionItem = ({ task, text, by, at, ...question }) => item(`question ${task.id} ${question.id}`, stageIcon('needs_answer'),
-  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, questionText(text), answerForm(task.id, question));
+const questionItem = (question) => item(keyOf(question), question.outcome ? icon(MESSAGE_ICON) : stageIcon('needs_answer'),
+  [taskLink(question.task), h('span.meta', {}, `${question.by}, `, time(question.at))], null, questionBody(question));
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
   [taskLink(task), h('span.meta', {}, SUBJECTS[task.about] ?? task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
@@ -247,10 +256,10 @@ const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(/(paused|slowe
     cause.count > AFFECTED_MAX && h('span.meta', {}, `and ${(cause.count - AFFECTED_MAX).toLocaleString()} more`)));
 
 const stuckItem = (task) => item(`stuck ${task.id}`, stageIcon(task.stage),
-  [taskLink(task), h('span.meta', {}, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, task.at && time(task.at))],
+  [taskLink(task), h('span.meta', {}, task.parent && `in ${task.parent}, `, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, task.at && time(task.at))],
   hasFailed(task)
     ? button('', 'retry', 'Retry', { node: task.id }, { 'aria-label': `Retry ${task.title}` })
-    : button('', 'setStatus', 'Unblock', { node: task.id, status: 'pending' }, { 'aria-label': `Unblock ${task.title}` }),
+    : button('', 'setStatus', 'Unblock', { node: task.id, status: 'pending', seen: task.stage }, { 'aria-label': `Unblock ${task.title}` }),
   h('p.summary', {}, task.error ? lastLine(task.error) : sentence((task.why ?? '').replace(/^is /, ''))));
 
 const messageItem = ({ id, from, text, at }) => item(`message ${id}`, icon(MESSAGE_ICON),
@@ -260,7 +269,6 @@ const messageItem = ({ id, from, text, at }) => item(`message ${id}`, icon(MESSA
   replyingTo === id && composer('reply', id, `Reply to ${from}`, h('button.primary', {}, 'Send'), { message: id, to: from }));
 
 export const actions = {
-  retryBatch: ({ dataset: { node, batch } }) => perform('redrive', { node, batch }, 'The failed tasks run again'),
   markRead: () => perform('inbox', {}, 'Marked as read'),
   async startReply(control) {
     const row = control.closest('li');
@@ -272,8 +280,9 @@ export const actions = {
     }).observe(row, { childList: true, subtree: true });
     refresh();
   },
-  async reply({ dataset, text }) {
-    await call('tell', { to: dataset.to, text: text.value });
+  async reply(form) {
+    const { dataset } = form;
+    await sendText(form, (text) => write('tell', { to: dataset.to, text }));
     replyingTo = undefined;
     await perform('inbox', { node: dataset.message }, `Reply sent to ${dataset.to}`);
   },

@@ -35,8 +35,8 @@ export const stageBadge = ({ stage, status, kind }) => h('span.stage', {},
   stage && stageIcon(stage, { 'aria-hidden': 'true' }),
   STAGES[stage]?.[0] ?? sentence((status ?? kind ?? '').replace('_', ' ')));
 
-export const taskLink = ({ id, title, short }, tab) =>
-  h('a.title', { href: toTask(id, tab), draggable: 'false', 'data-nav': true }, title || short || id);
+export const taskLink = ({ id, title, short, tenant }, tab) =>
+  h('a.title', { href: toTask(id, tab), draggable: 'false', 'data-nav': true }, tenant && `${tenant} › `, title || short || id);
 
 export function label(name) {
   const hue = [...name].reduce((sum, letter) => (sum * 31 + letter.codePointAt(0)) % 9973, 0) % 6;

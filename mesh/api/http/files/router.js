@@ -1,6 +1,6 @@
 // The address determines what is shown. After any event the view is queried and drawn again.
 
-import { ApiError, call, send } from './api.js';
+import { ApiError, call, write } from './api.js';
 import { notify, showError } from './dom.js';
 
 /** Ages and lost heartbeats produce no events, so the page also refreshes this often. */
@@ -125,7 +125,7 @@ export function written() {
 /** Perform a user's action and report the outcome; `message` may be a function of it. Returns null if it failed. */
 export async function perform(operation, args, message, undo) {
   try {
-    const { data, warnings = [] } = await send(operation, args);
+    const { data, warnings = [] } = await write(operation, args);
     notify([message instanceof Function ? message(data) : message, ...warnings].join('. '), undo);
     written();
     return data;

@@ -1,23 +1,25 @@
 // Selecting tasks on the board or in the list, and acting on all of them.
 
-import { ApiError, call } from './api.js';
-import { button, closeMenu, describe, h, notify, openMenu, openPrompt, showError } from './dom.js';
+import { ApiError, write } from './api.js';
+import { button, closeMenu, describe, h, notify, openConfirmation, openMenu, openPrompt, showError } from './dom.js';
 import { plural } from './format.js';
 import { PRIORITIES } from './parts.js';
 import { written } from './router.js';
 
+/** Each action with its operation, and what a person should know before it. */
 const BULK = {
-  Pause: ['pause'],
-  Resume: ['resume'],
-  Retry: ['redrive'],
-  Cancel: ['update', { set: [['status', 'cancelled']] }],
+  Pause: ['pause', 'Running tasks will finish.'],
+  Resume: ['resume', 'Paused tasks can start again.'],
+  Retry: ['redrive', 'What failed runs have done may be done again.'],
+  Cancel: ['cancel', 'Running work is stopped. Done tasks stay done.'],
 };
 const selected = new Set();
+const selectedText = () => plural(selected.size, 'task');
 const rowsIn = (container) => [...container.querySelectorAll('[data-task]')];
 
 export const bulkBar = () => h('div.bulk', { 'data-key': 'bulk', role: 'group', 'aria-label': 'Selected tasks', hidden: !selected.size },
   h('b', { role: 'status' }, `${selected.size} selected`),
-  Object.keys(BULK).map((name) => button('.ghost', 'bulk', name, { name })),
+  Object.keys(BULK).map((name) => button('.ghost', 'bulkMenu', name, { name })),
   button('.ghost', 'priorityMenu', 'Priority'), button('.ghost', 'labelMenu', 'Label'),
   button('.ghost', 'deselect', '✕', {}, { 'aria-label': 'Clear the selection' }));
 
@@ -52,18 +54,19 @@ export function toggle(row) {
 
 /** Call an operation for each selected task. Those that refuse it stay selected. */
 async function applyToAll(operation, args = {}) {
-  closeMenu();
   const tasks = [...selected];
   const errors = [];
   for (const node of tasks) {
     try {
-      await call(operation, { ...args, node });
+      await write(operation, { ...args, node });
       selected.delete(node);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       errors.push(error);
     }
   }
+  // After a lost response the menu stays, with its text, for the next try.
+  closeMenu();
   if (errors.length) showError({ message: `${errors.length} of ${tasks.length} were not changed`, hint: describe(errors[0]) });
   else notify(`${plural(tasks.length, 'task')} changed`);
   written();
@@ -76,9 +79,13 @@ export const actions = {
     sync();
   },
   deselect: clear,
-  bulk: ({ dataset }) => applyToAll(...BULK[dataset.name]),
-  priorityMenu: (anchor) => openMenu(anchor, 'Set priority', PRIORITIES.map((name, priority) => button('.ghost', 'bulkPriority', name, { priority }))),
+  bulkMenu(anchor) {
+    const { name } = anchor.dataset;
+    openConfirmation(anchor, `${name} ${selectedText()}?`, BULK[name][1], 'bulk', `${name} ${selectedText()}`, { name });
+  },
+  bulk: ({ dataset }) => applyToAll(BULK[dataset.name][0]),
+  priorityMenu: (anchor) => openMenu(anchor, `Set the priority of ${selectedText()}`, PRIORITIES.map((name, priority) => button('.ghost', 'bulkPriority', name, { priority }))),
   bulkPriority: ({ dataset }) => applyToAll('update', { set: [['priority', dataset.priority]] }),
-  labelMenu: (anchor) => openPrompt(anchor, 'Add a label', 'bulkLabel', 'Add'),
+  labelMenu: (anchor) => openPrompt(anchor, `Add a label to ${selectedText()}`, 'bulkLabel', 'Add'),
   bulkLabel: ({ text }) => applyToAll('update', { add: [['labels', text.value]] }),
 };

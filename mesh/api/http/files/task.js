@@ -5,9 +5,10 @@ import { attachments, isAttachment } from './attachments.js';
 import { breakdown } from './breakdown.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { messageBox, revertBox } from './corrections.js';
-import { answerForm, questionText } from './decisions.js';
+import { answerForm, questionText, requireUntaken } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
+import { sendText } from './drafts.js';
 import { emittedSection } from './emitted.js';
 import { openForm } from './form.js';
 import { compact, costOf, duration, plain, sentence, time } from './format.js';
@@ -16,6 +17,7 @@ import { markdown, output } from './markdown.js';
 import { hasNotes, notesBar } from './notes.js';
 import { criteriaList, judgement, outcome, pullRequest, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
+import { watchingPlaces } from './presses.js';
 import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
@@ -70,7 +72,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
   if (isNew) sheetContent.replaceChildren();
   shownId = task.id;
   sheet.dataset.item = task.id;
-  draw(sheetContent, h('article', {},
+  const article = h('article', {},
     topBar(task),
     h('div.main', {},
       h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
@@ -86,7 +88,8 @@ export async function showTask({ task: node, tab, attempt, log }) {
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, task.fields.depends_on?.length, (other) => waiver(task, other)),
       related('Blocks', neededBy, task.needed_by?.length),
-      related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id)), task.children))));
+      related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id)), task.children)));
+  watchingPlaces(sheetContent, () => draw(sheetContent, article));
   if (!sheet.open) sheet.showModal();
   // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
@@ -242,7 +245,7 @@ function properties(task) {
 function controls(task) {
   if (task.archived) return h('div.actions', {}, button('', 'restore', 'Restore'));
   const { id: node, stage, status } = task;
-  const setStatus = (text, value) => button('', 'setStatus', text, { node, status: value });
+  const setStatus = (text, value) => button('', 'setStatus', text, { node, status: value, seen: stage });
   const isOpen = stage && !['done', 'cancelled', 'failed'].includes(stage);
   const canStart = ['waiting', 'ready', 'paused'].includes(stage);
   return h('div.actions', {},
@@ -254,7 +257,7 @@ function controls(task) {
     (canStart || stage === 'running' || stage === 'failed') && setStatus('Mark done', 'completed'),
     ((stage === 'done' && !task.reverts) || stage === 'cancelled') && setStatus('Reopen', 'pending'),
     canStart && (stage === 'paused' ? button('', 'resume', 'Resume', { node }) : button('', 'pause', 'Pause', { node })),
-    isOpen && setStatus('Cancel task', 'cancelled'),
+    isOpen && button('', 'cancel', 'Cancel task', { node }),
     button('', 'addChild', stage ? 'Add subtask' : 'Add task'),
     !stage && task.children > 0 && ['board', 'graph'].map((view) => h('a.button', { href: to({ view, under: node }, {}) }, sentence(view))),
     task.parent && button('', 'archive', 'Archive'));
@@ -278,24 +281,19 @@ export const actions = {
   addChild: () => openForm({ under: shownId }),
   dismissStub: () => perform('close', { node: shownId }, 'Dismissed'),
   claim: () => perform('claim', { node: shownId, person: true }, 'Claimed'),
-  setStatus({ dataset: { node, status } }) {
+  cancel: ({ dataset: { node } }) => perform('cancel', { node }, 'Cancelled'),
+  async setStatus({ dataset: { node, status, seen } }) {
+    await requireUntaken(node, seen, status === 'completed' && 'done');
     const set = [['status', status], ...(status === 'pending' ? [['not_before', null]] : [])];
     return perform('update', { node, set }, `Status set to ${status}`);
   },
   waive: ({ dataset }) => perform('dep_waive', { node: shownId, on: dataset.on }, 'Dependency waived'),
-  async comment({ text }) {
-    if (await perform('comment', { node: shownId, text: text.value }, 'Comment added')) text.value = '';
-  },
+  comment: (form) => sendText(form, (text) => perform('comment', { node: shownId, text }, 'Comment added')),
   async archive() {
     const node = shownId;
-    const { parent: under } = await call('show', { node });
     if (!await perform('archive', { node }, 'Archived')) return;
     sheet.close();
-    notify('Archived', () => perform('move', { node, under }, 'Restored'));
+    notify('Archived', () => perform('unarchive', { node }, 'Restored'));
   },
-  /** Move it to the last place that it was moved to, or else to the root. */
-  async restore() {
-    const moves = (await call('history', { node: shownId })).filter(({ did, counts }) => did === 'move' && counts);
-    await perform('move', { node: shownId, under: moves.at(-1)?.value ?? '/' }, 'Restored');
-  },
+  restore: () => perform('unarchive', { node: shownId }, 'Restored'),
 };

@@ -2,7 +2,7 @@
 
 import { call } from './api.js';
 import { correctionTag } from './corrections.js';
-import { questionText } from './decisions.js';
+import { answerText, questionText } from './decisions.js';
 import { h, island } from './dom.js';
 import { compact, costOf, duration, plain, time } from './format.js';
 import { markdown, output } from './markdown.js';
@@ -32,13 +32,13 @@ const CAUSES = {
   deferred: ['was deferred', 'paused'],
 };
 
-export function timeline({ created, attempts = [], corrections = [], fields }) {
+export function timeline({ created, attempts = [], corrections = [], questions = [], fields }) {
   // A rejection is also stored as a comment.
   const reasons = new Set(attempts.map(({ reason }) => reason));
   const comments = [fields.comments ?? []].flat().filter((item) => typeof item?.text === 'string' && !reasons.has(item.text));
   const entries = [
     ...attempts.map((item) => [item.started, attempt(item)]),
-    ...comments.map((item, index) => [item.at, comment(item, index)]),
+    ...comments.map((item, index) => [item.at, comment(item, index, questions)]),
     ...corrections.filter(({ kind }) => kind === 'message').map((item) => [item.at, message(item)]),
   ].sort(([a], [b]) => new Date(a) - new Date(b));
   return h('ol.timeline', { 'data-key': 'timeline' },
@@ -59,12 +59,13 @@ function attempt({ attempt: number, run, node_id: machine, by, started, ended, o
     reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? markdown(reason) : output(reason)));
 }
 
-function comment({ type, text, author, at, on_behalf_of: person }, index) {
+function comment({ type, text, author, at, on_behalf_of: person }, index, questions) {
+  const repeated = type === 'answer' && questions.find(({ repeat, answer }) => repeat && answer?.at === at);
   const show = type === 'question' ? questionText : markdown;
   const verb = type === 'question' ? 'asked' : type === 'answer' ? 'answered' : 'commented';
   return entry(`comment ${index}`, type === 'question' ? stageIcon('needs_answer', { 'aria-hidden': 'true' }) : icon(COMMENT_ICON),
     [h('b', {}, plain(author)), ` ${verb}`, typeof person === 'string' && ` on behalf of ${plain(person)}`], at,
-    h('div.bubble', {}, show(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
+    h('div.bubble', {}, repeated ? answerText(repeated) : show(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
 }
 
 const message = (item) => entry(`message ${item.at}`, icon(COMMENT_ICON),
