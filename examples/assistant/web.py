@@ -1,5 +1,6 @@
 """The web application. A real one signs its users in, and checks its webhooks' signatures."""
 
+import logging
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Annotated
@@ -27,7 +28,9 @@ web = FastAPI(lifespan=lifespan)
 @web.exception_handler(mesh.MeshError)
 async def refuse(_request, error: mesh.MeshError) -> JSONResponse:
     may_repeat = error.retryable or isinstance(error, mesh.Unknown)
-    return JSONResponse({"detail": error.message}, 503 if may_repeat else 409)
+    # The error names tasks and machines, which are none of a customer's business.
+    logging.getLogger("assistant").warning("a request is refused: %s", error.message)
+    return JSONResponse({"detail": "Sorry, that is not possible now."}, 503 if may_repeat else 409)
 
 
 @web.get("/")
@@ -42,7 +45,13 @@ async def conversation(customer: str, chat: str) -> str:
 
 @web.post("/customers/{customer}/chats/{chat}")
 async def say(customer: str, chat: str, text: Text, key: Text) -> None:
-    await m.send(await conversation(customer, chat), text, key=key)
+    await m.send(await conversation(customer, chat), {"key": key, "content": text}, key=key)
+
+
+@web.post("/customers/{customer}/chats/{chat}/stops/{key}")
+async def stop(customer: str, chat: str, key: str) -> None:
+    """Stop the reply to the message with this key, and no later one."""
+    await m.send(await conversation(customer, chat), {"stop": key}, key=f"stop {key}")
 
 
 @web.get("/customers/{customer}/chats/{chat}")
@@ -64,8 +73,13 @@ async def returned(customer: str, order: int) -> str:
 @web.get("/customers/{customer}")
 async def overview(customer: str) -> dict:
     tenant = await m.tenant(app.path, customer)
-    questions = await m.questions(under=tenant)
-    return {"cost": tenant["usage"]["cost_usd"], "why": tenant["why"], "questions": questions}
+    refunds = await m.list(under=tenant, handler="refund", status="completed")
+    return {
+        "cost": tenant["usage"]["cost_usd"],
+        "why": tenant["why"],
+        "refunds": [await m.result(task) for task in refunds],
+        "questions": await m.questions(under=tenant),
+    }
 
 
 @web.post("/customers/{customer}/questions/{question}")

@@ -28,7 +28,7 @@ MARKUP = "<img src=x onerror=\"document.title='hacked'\"><b>Hello</b>"
 #: The second version breaks each reply, and each refund that has been approved.
 BUGS = {
     "model(task.tenant, prompt)": "model(prompt)",
-    "return pay(task.tenant, order)": 'raise mesh.Fail("no such order")',
+    "receipt = pay(task.tenant, order)": 'raise mesh.Fail("no such order")',
 }
 WAIT_S_MAX = 120
 
@@ -162,7 +162,10 @@ class ChatPage(Page):
 
     def photograph(self, name):
         if folder := os.environ.get("SCREENSHOTS"):
-            self.driver.save_screenshot(Path(folder, f"assistant-{name}.png"))
+            for width, height in ((390, 844), (1280, 800)):
+                size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+                self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+                self.driver.save_screenshot(Path(folder, f"assistant-{name}-{width}.png"))
 
 
 @pytest.fixture
@@ -186,6 +189,7 @@ def service(tmp_path):
 @pytest.mark.netns
 def test_the_assistant_outlives_a_bad_day(service):
     a_chat_in_the_browser(service)
+    an_impatient_customer(service)
     a_flood(service)
     a_revoked_key(service)
     a_spent_budget(service)
@@ -221,7 +225,7 @@ def a_chat_in_the_browser(service):
     for number in range(7):
         last = service.reply(c, chat, f"Turn {number}")
     assert service.payments(1) == 0
-    page.click("li button", "yes")
+    page.click("li button:enabled", "yes")
     until(lambda: service.payments(1), "the refund")
 
     whole = page.wait_for_last(last)
@@ -229,8 +233,36 @@ def a_chat_in_the_browser(service):
     assert whole[5] == "Stop me "
     assert len(service.seen["model"]) == 11
     page.driver.refresh()
-    reloaded = page.wait_for_last(last)
-    assert 8 <= len(reloaded) < len(whole) and reloaded == whole[-len(reloaded) :]
+    assert page.wait_for_last(last) == whole
+    page.one("#refunds", "Your refund of order 1 has been paid")
+    page.driver.get("about:blank")
+
+
+def an_impatient_customer(service):
+    page = ChatPage(service.driver, f"{service.url(service.hosts[0])}/?chat=second")
+    service.hold("Too slow")
+    page.say("Too slow")
+    page.wait_for_last("Too slow ")
+    page.run("window.online = fetch; window.fetch = () => Promise.reject(new TypeError())")
+    for text in ("One", "Two"):
+        page.say(text)
+    page.one("#notice", "Trying again")
+    page.run("window.fetch = online")
+    page.say("Three")
+    page.until(lambda: page.texts("#notice") == [""], "the end of the outage")
+    assert page.texts("#waiting p") == ["One", "Two", "Three"]
+    page.photograph("waiting")
+    page.click("#stop")
+
+    (call,) = until(lambda: service.calls("Three"), "the last call")
+    texts = page.wait_for_last(call["text"])
+    assert texts[::2] == ["Too slow", "One", "Two", "Three"]
+    assert [text.endswith(END) for text in texts[1::2]] == [False, True, True, True]
+    assert page.texts("#waiting p") == []
+    service.request(service.hosts[0], "DELETE", "acme/chats/second")
+    page.say("Still there?")
+    assert page.one("#notice", "Sorry").text == "Sorry, that is not possible now."
+    assert page.one("input").get_property("value") == "Still there?"
     page.driver.get("about:blank")
 
 
@@ -274,7 +306,7 @@ def a_spent_budget(service):
     page.one("#why", "budget")
     page.one("li", "Refund order 2?")
     page.photograph("budget")
-    page.click("li button", "yes")
+    page.click("li button:enabled", "yes")
     until(lambda: service.payments(2), "the refund")
     assert service.calls("Too dear") == []
 
@@ -315,10 +347,11 @@ def a_killed_host(service):
     service.stop(victim)
     hold.set()
 
-    texts = page.wait_for_last(END)
-    _, second = service.calls("Outlive it")
+    # Once the first run's text is withdrawn, the page ends with the previous reply for a moment.
+    (second,) = until(lambda: service.calls("Outlive it")[1:], "the second call")
+    texts = page.wait_for_last(second["text"])
     assert texts[-2:] == ["Outlive it", second["text"]]
-    assert texts.count("Outlive it") == 1
+    assert (texts.count("Outlive it"), len(service.calls("Outlive it"))) == (1, 2)
     page.photograph("takeover")
     page.driver.get("about:blank")
     service.start(victim)

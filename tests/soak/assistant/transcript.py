@@ -34,4 +34,5 @@ class Transcript:
         if isinstance(value, str):
             self._steps[step][-1] += value
         elif value and not (name == "history" and self.turns):
-            self._steps.setdefault(step, []).extend(message["content"] for message in value)
+            texts = (message["content"] for message in value if message["role"] != "notice")
+            self._steps.setdefault(step, []).extend(texts)
