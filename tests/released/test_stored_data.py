@@ -135,6 +135,7 @@ def corrected(release, results):
         re.sub(hint, r"see mesh show \1; then mesh reopen \1", json.dumps(results))
     )
     results = json.loads(re.sub(*PAUSED_WORKER_HINTS, json.dumps(results)))
+    results = json.loads(json.dumps(results).replace("or landed despite", "despite"))
     # A schedule that a task holds back announces no time, and says why.
     for trigger in results.get("trigger_list", ()):
         if release == "0.10.0" and trigger["title"] == "digest":
