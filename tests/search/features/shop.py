@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 import mesh
+from tests.judging.history import ALL
 from tests.judging.ledger import Ledger
 from tests.judging.programs import PLANNED
 from tests.search.features import Feature
@@ -246,6 +247,8 @@ class Shop(Feature):
         end_s = time.time() + SETTLE_S_MAX
         while (unfinished := self._unfinished()) and time.time() < end_s:
             self.look_at_locks(FOUNDER)
+            # A kill may have left a charge's outcome unknown.
+            self.world.act("no", FOUNDER, ALL)
             self.world.cluster.sleep(LOOK_PERIOD_S)
         for task in unfinished:
             why = "; ".join(str(it["why"]) for it in founder.ask("why", node=task["id"]))
