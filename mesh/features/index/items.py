@@ -29,6 +29,7 @@ from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of
+from mesh.worknode.delivery import LAND
 from mesh.worknode.duplicates import Duplication, duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
@@ -183,6 +184,8 @@ class Item:
     ended_ms: int = 0
     gates: tuple[int, ...] = ()
     has_dependencies: bool = False
+    #: Whether its work is to land on a branch.
+    has_target: bool = False
     actors: list[Actor] = field(factory=list)
     runs: list[RunFacts] = field(factory=list)
     completion: Completion | None = None
@@ -328,6 +331,7 @@ class ItemReader:
             for member in reader.members(NS_PLAIN, name, SET)
         )
         item.batch = batch.key if (batch := batch_of(replica, task)) else None
+        item.has_target = (NS_PLAIN, LAND, REGISTER) in reader.cells
         item.is_check = checked_task(store, task) is not None
         self._add_parts(item, task)
         item.runs = [

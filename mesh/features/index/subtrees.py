@@ -43,6 +43,7 @@ class Where(NamedTuple):
 EVERYTHING: Final = Where()
 NOT_INTERNAL: Final = Where("NOT is_internal")
 TASKS: Final = Where(f"state > {State.OTHER}")
+WITH_TARGET: Final = Where("has_target")
 FINISHED: Final = Where(f"state >= {State.DONE}")
 UNFINISHED: Final = Where(f"state < {State.DONE}")
 OUTSIDE_BATCHES: Final = Where("batch IS NULL")

@@ -38,6 +38,7 @@ _TABLES: Final = f"""
         has_ended INTEGER NOT NULL,
         is_internal INTEGER NOT NULL,
         has_dependencies INTEGER NOT NULL,
+        has_target INTEGER NOT NULL,
         is_duplicated INTEGER NOT NULL,
         priority INTEGER NOT NULL,
         created_hlc INTEGER NOT NULL,
@@ -77,7 +78,7 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 26)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 27)})"
 
 
 def schema() -> list[str]:
@@ -270,6 +271,7 @@ class Tables:
             item.has_ended,
             item.is_internal,
             item.has_dependencies,
+            item.has_target,
             item.duplication is not None,
             item.priority,
             item.created_hlc,

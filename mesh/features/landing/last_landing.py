@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from mesh.features.index.subtrees import TASKS, descendants
+from mesh.features.index.subtrees import WITH_TARGET, descendants
 from mesh.features.landing.records import is_same_repository, landing_of, target_of
 from mesh.operations.args import LandingLastArgs
 from mesh.operations.context import Context
@@ -18,11 +18,11 @@ class LastLanding(TypedDict):
 
 
 async def show(context: Context, args: LandingLastArgs) -> LastLanding:
-    """Cost: O(tasks). It is needed only while the branch is missing or cannot be fetched."""
+    """Cost: O(tasks that land). It is needed only while the branch cannot be fetched."""
     replica = context.node.replica
     slices = TimeSlices(context.node)
     landings: list[tuple[int, str]] = []
-    for _, task_id in await descendants(context.node, replica.store.root, TASKS):
+    for _, task_id in await descendants(context.node, replica.store.root, WITH_TARGET):
         await slices.next()
         result = replica.store.task_state(task_id).result
         landing = landing_of(replica, task_id) if result and context.can_see(task_id) else None
