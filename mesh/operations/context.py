@@ -23,6 +23,8 @@ from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 #: Warnings of one call. Further ones are dropped.
 WARNINGS_MAX: Final = 20
 _GUARDS: Final[tuple[str, ...]] = (
+    # It refuses nothing, but may let other calls run. So the verdicts come after it.
+    "mesh.features.reporting.responses:check",
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.protected_effects:check",
@@ -33,7 +35,6 @@ _GUARDS: Final[tuple[str, ...]] = (
     "mesh.features.policy.addresses:check",
     "mesh.features.policy.authorship:check",
     "mesh.features.policy.edits:check",
-    "mesh.features.reporting.responses:check",
 )
 
 

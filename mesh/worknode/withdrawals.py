@@ -8,7 +8,7 @@ been done elsewhere, it is flagged like a cancelled task.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from capability.ids import TRASH, WorknodeId
@@ -33,20 +33,25 @@ _ID_BYTES: Final = 6
 CANCELLATIONS: Final = frozenset({stops.Cancelled(), stops.CancelledSwarm()})
 
 
-def noted_tasks(store: Store, item: WorknodeId) -> list[WorknodeId]:
-    """Return the tasks among the `NOTED_MAX` nearest items at and below *item*."""
+def noted_items(store: Store, item: WorknodeId) -> list[WorknodeId]:
+    """Return the `NOTED_MAX` nearest items at and below *item*."""
     items = [item]
     for above in items:
         if len(items) >= NOTED_MAX:
             break
         items += sorted(store.tree.family(above))
-    return [it for it in items[:NOTED_MAX] if kind_of(store, it) in CLAIMABLE]
+    return items[:NOTED_MAX]
 
 
-def note_writes(store: Store, item: WorknodeId, name: str) -> list[Write]:
-    """Return the note *name* of the tasks at and below *item* that have no result."""
-    tasks = noted_tasks(store, item)
-    unfinished = [_short(task) for task in tasks if store.task_state(task).result is None]
+def is_unfinished(store: Store, item: WorknodeId) -> bool:
+    return kind_of(store, item) in CLAIMABLE and store.task_state(item).result is None
+
+
+def note_writes(
+    store: Store, item: WorknodeId, name: str, tasks: Iterable[WorknodeId]
+) -> list[Write]:
+    """Return the note *name* on *item* of those *tasks* that have no result."""
+    unfinished = [_short(task) for task in tasks if is_unfinished(store, task)]
     if not unfinished and not _notes(store, item, name):
         return []
     return [SetMulti(item, NS_PLAIN, name, " ".join(unfinished))]

@@ -117,3 +117,15 @@ async def test_a_large_tenant_has_the_usage_of_a_small_one(tmp_path, monkeypatch
         monkeypatch.setattr(task_history, "SUMMED_WORKNODES_MAX", 2)
         assert (await anna.do("tenant_show", under=shop, name="acme"))["usage"] == usage
         assert usage["cost_usd"] == 0.75
+
+
+@pytest.mark.parametrize("operation", ["archive", "cancel"])
+async def test_ending_a_project_lets_other_calls_run(tmp_path, monkeypatch, operation):
+    async with mesh_of(tmp_path) as mesh:
+        project = await mesh.anna.new("Old", kind="project")
+        await finish(mesh.anna, 5, under=project)
+        monkeypatch.setattr(timeslice, "SLICE_S", 0)
+        monkeypatch.setattr(timeslice, "OVERDUE_SLICE_S_MAX", 0)
+        pauses = counted(monkeypatch, timeslice, "report_activity")
+        await mesh.anna.do(operation, node=project)
+        assert len(pauses) >= 5
