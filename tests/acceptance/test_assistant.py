@@ -31,6 +31,14 @@ BUGS = {
     "receipt = pay(task.tenant, order)": 'raise mesh.Fail("no such order")',
 }
 WAIT_S_MAX = 120
+#: Notes each number of times that the chat shows a text.
+COUNT_COPIES = """
+const chat = document.querySelector("#chat");
+const find = () => [...chat.querySelectorAll("p")].filter((p) => p.textContent === arguments[0]);
+window.copies = new Set();
+const observer = new MutationObserver(() => copies.add(find().length));
+observer.observe(chat, {childList: true, subtree: true});
+"""
 
 
 class Service:
@@ -344,14 +352,15 @@ def a_killed_host(service):
     survivor = next(host for host in service.hosts if host is not victim)
     page = ChatPage(service.driver, service.url(survivor))
     page.wait_for_last("Outlive it ")
+    page.run(COUNT_COPIES, "Outlive it")
     service.stop(victim)
     hold.set()
 
-    # Once the first run's text is withdrawn, the page ends with the previous reply for a moment.
     (second,) = until(lambda: service.calls("Outlive it")[1:], "the second call")
     texts = page.wait_for_last(second["text"])
     assert texts[-2:] == ["Outlive it", second["text"]]
     assert (texts.count("Outlive it"), len(service.calls("Outlive it"))) == (1, 2)
+    assert page.run("return [...copies]") == [1]
     page.photograph("takeover")
     page.driver.get("about:blank")
     service.start(victim)
