@@ -1,7 +1,7 @@
 // The files of a task. Their content is never interpreted: images are decoded to pixels, and text stays text.
 
 import { download, upload } from './api.js';
-import { button, h, island, notify, saveFile } from './dom.js';
+import { button, h, island, notify, saveFile, showError } from './dom.js';
 import { bytes, plural, time } from './format.js';
 import { written } from './router.js';
 
@@ -45,13 +45,17 @@ export function preview({ id, name, size, media_type: type }) {
     element.append(h('pre.output', { tabindex: '0' }, await (await download(id)).text())));
 }
 
+async function uploadAll(node, files) {
+  for (const file of files) await upload(node, file);
+  notify(`${plural(files.length, 'file')} attached`);
+  written();
+}
+
 export const actions = {
   downloadFile: async ({ dataset }) => saveFile(dataset.name, [await download(dataset.file)]),
-  async attach(input) {
-    const files = [...input.files];
+  /** It does not wait for the upload, since a control ignores what is chosen while its action runs. */
+  attach(input) {
+    uploadAll(input.dataset.node, [...input.files]).catch(showError);
     input.value = '';
-    for (const file of files) await upload(input.dataset.node, file);
-    notify(`${plural(files.length, 'file')} attached`);
-    written();
   },
 };
