@@ -223,13 +223,13 @@ class Page:
         """Move a card with the mouse, again if the layout has shifted under it."""
 
         def has_arrived() -> bool:
-            self._drag(title, column)
+            self.drag_once(title, column)
             time.sleep(0.3)
             return self.column(title) == column
 
         self.until(has_arrived, f"{title!r} dragged to {column}")
 
-    def _drag(self, title: str, column: str) -> None:
+    def drag_once(self, title: str, column: str) -> None:
         card = self.one(f'.card:has([aria-label="Move: {title}"])')
         over = self.one(f'.column[data-column="{column}"] ul')
         begin, end = card.rect, over.rect

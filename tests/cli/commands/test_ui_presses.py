@@ -3,6 +3,7 @@
 import itertools
 import json
 from collections import Counter
+from contextlib import contextmanager
 
 import pytest
 import trio
@@ -10,11 +11,17 @@ import trio
 from mesh.operations.specs import OPERATIONS
 from tests.cli.commands.fingers import SIZES, TouchedPage
 from tests.cli.commands.web_ui import Remote, browser, call, create, driver  # noqa: F401 - fixtures
+from tests.cli.machine import LOOPBACK_ONLY
+from tests.mesh.features.pruning.apart import late_results
 from tests.mesh.features.reporting.deliveries import commit_of, deliver, land
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 CONFLICT = "<<<<<<< concurrent edit\nred\n=======\nblue\n>>>>>>> concurrent edit\n"
 AGENT = "agent"
+#: A session with such a name is a job of `mesh work`.
+JOB = "@worker-1:1"
+#: The key of the question whether to repeat a `once` call.
+REPEAT_KEY = "once-pay-1-unknown"
 #: The page also reads with these operations.
 ALSO_READING = {"review", "inbox"}
 #: Each control: what shows it and returns its selector and text, and the operations of a press.
@@ -50,6 +57,9 @@ class Scene:
         self.call("claim", node=task, session=AGENT)
         return task
 
+    def paused(self):
+        return self.call("pause", node=self.task())["id"]
+
     def failed(self, **arguments):
         task = self.claimed(set={"max_retries": 0}, **arguments)
         self.call("fail", node=task, session=AGENT, reason="no disk")
@@ -66,17 +76,30 @@ class Scene:
         trio.run(deliver, Remote(self.node), task)
         return task
 
-    def confirming(self):
+    def planned(self):
+        goal = self.claimed(breakdown=True)
+        texts = {"ref": "a", "title": "a", "description": "a", "acceptance_criteria": "a"}
+        self.call(
+            "done", node=goal, session=AGENT, subtasks=json.dumps([{**texts, "files": ["a"]}])
+        )
+        return goal
+
+    def file(self, name="notes.txt"):
+        path = self.node.home.parent / name
+        path.write_text(f"{name} of {self.project}")
+        return str(path)
+
+    def confirming(self, key="call"):
         task = self.claimed()
-        question = {"key": "call", "era": "0", "confirmation": True, "text": "Refund?"}
+        question = {"key": key, "era": "0", "confirmation": True, "text": "Refund?"}
         self.call("steps_question", node=task, session=AGENT, **question)
 
     def show(self, view="overview", task=""):
         self.page.go(f"{view}?under={self.project}{task and f'&task={task}'}")
         self.page.one(".heading", self.call("show", node=self.project)["title"])
 
-    def select(self, action):
-        self.task(), self.task()
+    def select(self, action, make=task):
+        make(self), make(self)
         self.show("list")
         self.page.click(".group-title input")
         return [(".bulk button", action)]
@@ -87,6 +110,13 @@ def yes(scene):
     scene.confirming(), scene.confirming()
     scene.show()
     return [(".inbox button", "Yes")]
+
+
+@control("answer")
+def repeat(scene):
+    scene.confirming(REPEAT_KEY), scene.confirming(REPEAT_KEY)
+    scene.show()
+    return [(".inbox button", "Repeat")]
 
 
 @control("answer")
@@ -109,6 +139,13 @@ def approve(scene):
     scene.delivered(), scene.delivered()
     scene.show()
     return [(".inbox button", "Approve")]
+
+
+@control("comment", "review")
+def approve_with_a_note(scene):
+    scene.show(task=scene.delivered())
+    scene.page.type(".callout textarea", "Well done")
+    return [(".callout button", "Approve")]
 
 
 @control("review")
@@ -193,11 +230,18 @@ in_the_sheet("Release", "update", Scene.claimed)
 in_the_sheet("Mark done", "update")
 in_the_sheet("Reopen", "update", with_status("completed"))
 in_the_sheet("Pause", "pause")
-in_the_sheet("Resume", "resume", lambda scene: scene.call("pause", node=scene.task())["id"])
+in_the_sheet("Resume", "resume", Scene.paused)
 in_the_sheet("Cancel task", "cancel")
 in_the_sheet("Archive", "archive")
 in_the_sheet("Restore", "unarchive", archived)
 in_the_sheet("Waive", "dep_waive", lambda scene: scene.task(after=[scene.task(), scene.task()]))
+
+
+@control("close")
+def dismiss(scene):
+    scene.page.go("overview")
+    scene.page.click('[aria-label="Inbox"] a', "(pruned task)")
+    return [(".side button", "Dismiss")]
 
 
 @control("comment")
@@ -212,6 +256,14 @@ def tell(scene):
     scene.show("list", scene.claimed())
     scene.page.type(".tell textarea", "Use cents")
     return [(".tell button", "Send")]
+
+
+@control("tell")
+def interrupt(scene):
+    scene.call("claim", node=(task := scene.task()), session=JOB)
+    scene.show("list", task)
+    scene.page.type(".tell textarea", "Use cents")
+    return [(".tell button", "Interrupt and send")]
 
 
 @control("tell")
@@ -246,6 +298,13 @@ def new_task(scene):
     return [("dialog button", "Create")]
 
 
+@control("create", "file_upload", "update")
+def new_task_with_a_file(scene):
+    steps = new_task(scene)
+    choose(scene.page, scene.file())
+    return steps
+
+
 @control("update")
 def save(scene):
     scene.show("list", scene.task())
@@ -262,13 +321,17 @@ def resolve(scene):
 
 @control("update")
 def save_a_subtask(scene):
-    goal = scene.claimed(breakdown=True)
-    subtask = {"ref": "a", "title": "a", "description": "a", "acceptance_criteria": "a"}
-    scene.call("done", node=goal, session=AGENT, subtasks=json.dumps([{**subtask, "files": ["a"]}]))
-    scene.show("list", goal)
+    scene.show("list", scene.planned())
     scene.page.click(".breakdown button", "Change criteria")
     scene.page.type("[name=criteria]", " and b")
     return [(".breakdown button", "Save")]
+
+
+@control("breakdown_files", "update")
+def save_a_subtask_with_files(scene):
+    steps = save_a_subtask(scene)
+    scene.page.type("[name=paths]", "\nb")
+    return steps
 
 
 @control("update")
@@ -284,9 +347,17 @@ def pause_a_project(scene):
     return [(".heading button", "Pause")]
 
 
-@control("cancel", "cancel")
-def cancel_several(scene):
-    return [*scene.select("Cancel"), ("#menu button", "Cancel 2 tasks")]
+def for_several(text, operation, task=Scene.task):
+    def prepare(scene):
+        return [*scene.select(text, task), ("#menu button", f"{text} 2 tasks")]
+
+    CONTROLS[f"{text} several"] = prepare, Counter([operation, operation])
+
+
+for_several("Pause", "pause")
+for_several("Resume", "resume", Scene.paused)
+for_several("Retry", "redrive", Scene.failed)
+for_several("Cancel", "cancel")
 
 
 @control("update", "update")
@@ -329,6 +400,23 @@ def resume_all(scene):
     return [("#limits button", "resume")]
 
 
+def choose(page, path):
+    page.until(lambda: [it.send_keys(path) or True for it in page.all("[type=file]")], "the picker")
+
+
+def attach(scene):
+    scene.show("list", scene.task())
+    scene.page.click(".tabs a", "Files")
+    path = scene.file()
+    return lambda: choose(scene.page, path)
+
+
+def drag(scene):
+    scene.task(), scene.task()
+    scene.show("board")
+    return lambda: scene.page.drag_once("Order", "waiting")
+
+
 def writes(node):
     """Return how often the node has performed each operation that writes."""
     calls = call(node, "stats")["operations"]
@@ -341,13 +429,13 @@ def writes(node):
     )
 
 
-#: Counts the page's writes by their ids, which also covers the operations that read too.
+#: Notes the page's writes with their ids, which also covers the operations that read too.
 _NOTE_IDS = """
 const send = window.fetch;
-window.ids = {};
+window.sent = [];
 window.fetch = (path, options) => {
   const id = options?.headers?.["Mesh-Request"];
-  if (id) ids[id] = path.split("/").at(-1);
+  if (id) sent.push([id, path.startsWith("/v1/files") ? "file_upload" : path.split("/").at(-1)]);
   return send(path, options);
 };
 """
@@ -356,10 +444,18 @@ const isShown = first.checkVisibility({visibilityProperty: true});
 const isSame = first.textContent.includes(arguments[0]) && JSON.stringify(first.dataset) === data;
 return isShown && isSame && !first.click();
 """
+_HOLD_BOARD = """
+const send = window.fetch;
+const held = new Promise((resolve) => { window.releaseBoard = resolve; });
+window.fetch = async (path, options) => {
+  if (path.endsWith("/board")) await held;
+  return send(path, options);
+};
+"""
 _RESET = """
-window.ids = {};
+window.sent = [];
 document.getElementById("error").textContent = "";
-if (!arguments[0].closest("#notice")) document.getElementById("notice").textContent = "";
+if (!arguments[0]?.closest("#notice")) document.getElementById("notice").textContent = "";
 """
 
 
@@ -369,55 +465,147 @@ def press(page, steps):
     return page.tap(*steps[-1])
 
 
+def wait_for_notice(page):
+    page.until(lambda: page.texts("#notice") != [""], "the notice")
+
+
+@contextmanager
+def without_news(page):
+    """A page that is cut off gets no news either, and so mostly still shows the control."""
+    page.run("document.getElementById('live').click()")
+    yield
+    page.run("document.getElementById('live').click()")
+
+
+@contextmanager
+def holding_the_board(page):
+    """A redraw that is already due would move a card between two gestures."""
+    page.run(_HOLD_BOARD)
+    yield
+    page.run("releaseBoard()")
+
+
+@contextmanager
+def losing_the_response(page):
+    page.lose_responses(is_lossy=True)
+    yield
+    page.one("#error", "safely try again")
+    page.lose_responses(is_lossy=False)
+
+
 def tap_twice(page, steps):
     tap_again = press(page, steps)
-    page.until(lambda: page.texts("#notice") != [""], "the notice")
+    wait_for_notice(page)
     tap_again()
 
 
 def lose_the_response(page, steps):
-    # A page that is cut off gets no news either, and so mostly still shows the control.
-    page.run("document.getElementById('live').click()")
-    note = "window.first = arguments[0]; window.data = JSON.stringify(first.dataset)"
-    page.run(note, page.one(*steps[0]))
-    page.lose_responses(is_lossy=True)
-    press(page, steps)
-    page.one("#error", "safely try again")
-    page.lose_responses(is_lossy=False)
-    if page.run(_PRESS_IF_STILL_OFFERED, steps[0][1]):
-        for step in steps[1:]:
-            page.click(*step)
-        page.until(lambda: page.texts("#notice") != [""], "the second try")
-    page.run("document.getElementById('live').click()")
+    with without_news(page):
+        note = "window.first = arguments[0]; window.data = JSON.stringify(first.dataset)"
+        page.run(note, page.one(*steps[0]))
+        with losing_the_response(page):
+            press(page, steps)
+        if page.run(_PRESS_IF_STILL_OFFERED, steps[0][1]):
+            for step in steps[1:]:
+                page.click(*step)
+            wait_for_notice(page)
+
+
+def make_at_once(page, *gestures):
+    """Make all the gestures before the first has its response."""
+    with without_news(page):
+        with page.slow_responses():
+            for count, gesture in enumerate(gestures, 1):
+                gesture()
+                page.until(lambda n=count: page.run("return sent.length") == n, f"write {count}")
+        wait_for_notice(page)
+
+
+def make_twice(page, gesture):
+    make_at_once(page, gesture, gesture)
+
+
+def make_again_after_a_loss(page, gesture):
+    with without_news(page):
+        with losing_the_response(page):
+            gesture()
+        gesture()
+        wait_for_notice(page)
+
+
+def page_of(driver, node):  # noqa: F811
+    page = TouchedPage(driver, call(node, "ui")["url"])
+    page.run(_NOTE_IDS)
+    return page
+
+
+@contextmanager
+def performing(scene, expected, pressed=None):
+    """Require that the page asks for exactly these writes, and that the node performs each once."""
+    page = scene.page
+    page.run(_RESET, pressed)
+    before = writes(scene.node)
+    yield
+    page.go("tree")
+    page.one(".heading", "Tree")
+    assert Counter(dict(page.run("return sent")).values()) == expected
+    performed = writes(scene.node) - before
+    assert performed == {it: count for it, count in expected.items() if it not in ALSO_READING}
+
+
+@pytest.fixture
+def pruned(machine, tmp_path):
+    """A running node with a late result for each press of Dismiss."""
+    trio.run(late_results, tmp_path, ["Rounded offline"] * 2 * len(SIZES))
+    anna = machine("anna")
+    anna.ok("up", *LOOPBACK_ONLY)
+    return anna
 
 
 @pytest.mark.parametrize(
     ("names", "sizes"),
     [
         pytest.param(["Pause", "comment", "new_task"], ["phone"], marks=pytest.mark.full, id="few"),
-        pytest.param(CONTROLS, SIZES, marks=pytest.mark.slow, id="all"),
+        *(pytest.param([name], SIZES, marks=pytest.mark.slow, id=name) for name in CONTROLS),
     ],
 )
-def test_a_press_has_one_effect(driver, running, names, sizes):  # noqa: F811
-    page = TouchedPage(driver, call(running, "ui")["url"])
-    page.run(_NOTE_IDS)
+def test_a_press_has_one_effect(driver, request, names, sizes):  # noqa: F811
+    node = request.getfixturevalue("pruned" if "dismiss" in names else "running")
+    page = page_of(driver, node)
     for size, name, misuse in itertools.product(sizes, names, (tap_twice, lose_the_response)):
         print(size, name, misuse.__name__)
         page.resize(size)
-        require_one_effect(Scene(running, page), name, misuse)
+        scene = Scene(node, page)
+        prepare, expected = CONTROLS[name]
+        steps = prepare(scene)
+        with performing(scene, expected, page.one(*steps[0])):
+            misuse(page, steps)
 
 
-def require_one_effect(scene, name, misuse):
-    page = scene.page
-    prepare, expected = CONTROLS[name]
-    steps = prepare(scene)
-    page.run(_RESET, page.one(*steps[0]))
-    before = writes(scene.node)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("prepare", "operation", "sizes"),
+    [
+        pytest.param(attach, "file_upload", SIZES, id="attach"),
+        # A phone shows one column at a time, so its cards move only by their menu.
+        pytest.param(drag, "update", ["desktop"], id="drag"),
+    ],
+)
+def test_a_gesture_has_one_effect(driver, running, prepare, operation, sizes):  # noqa: F811
+    page = page_of(driver, running)
+    for size, misuse in itertools.product(sizes, (make_twice, make_again_after_a_loss)):
+        print(size, misuse.__name__)
+        page.resize(size)
+        scene = Scene(running, page)
+        gesture = prepare(scene)
+        with performing(scene, {operation: 1}), holding_the_board(page):
+            misuse(page, gesture)
 
-    misuse(page, steps)
 
-    page.go("tree")
-    page.one(".heading", "Tree")
-    assert Counter(page.run("return ids").values()) == expected
-    performed = writes(scene.node) - before
-    assert performed == {it: count for it, count in expected.items() if it not in ALSO_READING}
+@pytest.mark.slow
+def test_a_file_that_is_chosen_during_an_upload_is_attached_too(driver, running):  # noqa: F811
+    scene = Scene(running, page := page_of(driver, running))
+    choose_first = attach(scene)
+    with performing(scene, {"file_upload": 2}):
+        make_at_once(page, choose_first, lambda: choose(page, scene.file("more.txt")))
+        page.until(lambda: len(page.all(".file")) == 2, "both files")

@@ -7,25 +7,14 @@ from tests.browser import Page
 from tests.cli.commands.screens import look
 from tests.cli.commands.web_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
 from tests.cli.machine import LOOPBACK_ONLY
-from tests.mesh.features.members import mesh_of
-from tests.mesh.features.pruning.apart import away, back, prune
+from tests.mesh.features.pruning.apart import late_results
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 
 
-async def late_result(folder):
-    async with mesh_of(folder) as mesh:
-        task = await mesh.anna.new("Round to cents")
-        async with away(mesh, await mesh.join("ben")) as ben:
-            await ben.do("done", node=task, result=f"Rounded offline. {MARKUP}")
-        await mesh.anna.do("cancel", node=task)
-        await prune(mesh.anna)
-        await back(mesh)
-    return task
-
-
 def test_a_late_result_is_in_the_inbox_until_it_is_dismissed(driver, machine, tmp_path):  # noqa: F811
-    task, anna = trio.run(late_result, tmp_path), machine("anna")
+    (task,) = trio.run(late_results, tmp_path, [f"Rounded offline. {MARKUP}"])
+    anna = machine("anna")
     anna.ok("up", *LOOPBACK_ONLY)
     page = Page(driver, call(anna, "ui")["url"])
     page.go("overview")

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from crdt.hlc import milliseconds
 from mesh.features.pruning.plan import plan
 from mesh.operations.context import Context
-from tests.mesh.features.members import Member
+from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.node.pruned import agree, offline
 
 
@@ -33,6 +33,20 @@ async def back(mesh, name="ben"):
     member = await mesh.open(name)
     await agree(mesh.anna.node, member.node)
     return member
+
+
+async def late_results(folder, results):
+    """Leave a mesh in *folder* that has a pruned task for each of these late results."""
+    async with mesh_of(folder) as mesh:
+        tasks = [await mesh.anna.new("Round to cents") for _ in results]
+        async with away(mesh, await mesh.join("ben")) as ben:
+            for task, result in zip(tasks, results, strict=True):
+                await ben.do("done", node=task, result=result)
+        for task in tasks:
+            await mesh.anna.do("cancel", node=task)
+        await prune(mesh.anna)
+        await back(mesh)
+    return tasks
 
 
 async def finished(member, title="Old", **args):
