@@ -243,7 +243,7 @@ def test_a_question_and_its_ticket_have_no_secret(shop, monkeypatch):
     text = shop.question()["text"]
 
     assert 'client=<Client>, account={"number": "17", "password": "***"}' in text
-    assert 'api_key=***, key="k-9")' in text
+    assert 'api_key=***, key="k-9") as \'pay ' in text
     stored = str(shop.ask("history", node=task))
     assert "k-9" in stored
     assert [it for it in secrets if it in text + stored] == []

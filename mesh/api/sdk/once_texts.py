@@ -31,12 +31,19 @@ _HIDDEN: Final = "***"
 _Mask = Callable[[str], str]
 
 
-def call_text(function: str, receiver: object, arguments: Mapping[str, Any], mask: _Mask) -> str:
-    """Return a call such as `pay(order="A-17", amount=30)`, without the secrets that are known."""
+def call_text(
+    function: str, receiver: object, arguments: Mapping[str, Any], step: str, mask: _Mask
+) -> str:
+    """
+    Return a call such as `pay(order="A-17", amount=30)`, without the secrets that are known.
+
+    If an argument shows only its type, the *step*'s name follows, which says what to look up.
+    """
     shown = [f"{name}={_argument_text(name, value, mask)}" for name, value in arguments.items()]
+    name = f" as {step!r}" if any(it.endswith(">") for it in shown) else ""
     if _is_shown(receiver):
         shown.insert(0, _RECEIVER + _receiver_text(receiver, mask))
-    return _shortened(f"{function}({', '.join(shown)})", _CHARACTERS_MAX)
+    return _shortened(f"{function}({', '.join(shown)})", _CHARACTERS_MAX) + name
 
 
 def names_other_receiver(call: str, receiver: object, mask: _Mask) -> bool:
