@@ -85,7 +85,7 @@ def _objection(
         return Stays.NEEDS_PERSON
     if has_succeeded_hook(store, item) and not is_undone(node, item):
         return Stays.NEEDS_PERSON
-    has_rest = node.tasks.rest_of(item, node.tasks.now_ms) is not None
+    has_rest = node.tasks.rest_of(item, node.now().wall_ms) is not None
     if phases.keeps(item) or has_rest or _awaits_on_failure(node, item):
         return Stays.NEEDED
     file = file_record(store, item)
