@@ -7,18 +7,19 @@ import shlex
 import subprocess
 import sys
 
-from tests.acceptance.internet import GUIDE
 from tests.acceptance.machine import are_equal, describe, seconds_until
 from tests.acceptance.netns import Host
+from tests.cli.machine import ROOT
 
 JOIN_S_MAX = 20.0
 HEAL_S_MAX = 10.0
 
 
 def start_relay(internet, *options, tls=False):
-    """Run one of the guide's two commands on the VM, and return the process and its URL."""
-    commands = re.findall(r"^\$ mesh (relay .*)", GUIDE.read_text(), re.MULTILINE)
-    words = (sys.executable, "-m", "cli", *shlex.split(commands[tls]), *options)
+    """Run one of the example's two commands on the VM, and return the process and its URL."""
+    example = ROOT / "examples/relay" / ("README.md" if tls else "mesh-relay.service")
+    (command,) = re.findall(r"mesh (relay --listen .*)", example.read_text())
+    words = (sys.executable, "-m", "cli", *shlex.split(command), *options)
     process = internet.start(internet.vm, *words, stdout=subprocess.PIPE)
     return process, process.stdout.readline().strip()
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from random import Random
 
 import pytest
+from attrs import evolve
 
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
@@ -57,7 +58,9 @@ def answers(replica, now_ms):
     backlog = Backlog(replica.store, now_ms, Enforcement(replica))
     reader = ItemReader(replica)
     ready = list(backlog.ready(now_ms))
-    return ready, backlog.claimed(), {it: (backlog.row(it), reader.read(it)) for it in records}
+    # That column says whether a task is routine.
+    items = {it: evolve(reader.read(it), may_be_held=False) for it in records}
+    return ready, backlog.claimed(), {it: (backlog.row(it), items[it]) for it in records}
 
 
 async def differences(tmp_path, monkeypatch, seed):

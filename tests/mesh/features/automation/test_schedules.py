@@ -6,6 +6,7 @@ import pytest
 
 from mesh.core.errors import UsageError
 from mesh.features.automation import schedules, triggers
+from mesh.triggers import control
 from mesh.triggers.cron import check_steps
 from tests.mesh.features.automation.running import DAY_S, HOUR_S
 from tests.mesh.features.automation.scheduled import clock, digest, inputs
@@ -88,7 +89,9 @@ async def test_a_schedule_that_matches_no_date_is_refused(tmp_path):
             await mesh.anna.do("schedule", **digest(cron="0 0 */31 2 1#5"))
 
 
-async def test_only_a_handlers_schedule_outlasts_an_expired_grant(tmp_path, clock):
+async def test_only_a_handlers_schedule_outlasts_an_expired_grant(tmp_path, clock, monkeypatch):
+    # Only the wall clock jumps, so the other member still counts as live, and may have the turn.
+    monkeypatch.setattr(control, "STAGGER_MS", 0)
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben", role="observer")
         await anna.do("grant", who="ben", role="coordinator", ttl="1h")
