@@ -72,5 +72,5 @@ async def test_the_checker_finds_a_cache_that_misses_changes(tmp_path, monkeypat
     # With that bug, `budget_set` would not find the budget for its answer.
     monkeypatch.setattr("mesh.features.policy.budgets.budgets_on", lambda *_: [None])
     found = " ".join(await stale_values(tmp_path, seed=5))
-    for name in ("ancestors", "gates_at", "_budgets_from", "_rates_from", "tenancy_of"):
+    for name in ("ancestors", "gates_at", "limits_from", "tenancy_of"):
         assert f"cached {name} of" in found
