@@ -113,6 +113,30 @@ def test_a_result_that_only_crosses_its_cancellation_needs_no_person(
     assert any(it["needs_person"] for it in m.ask("report")["causes"]) is needs_person
 
 
+def test_a_payment_that_crosses_its_cancellation_needs_a_person(cluster, m):
+    app = mesh.App("Shop")
+
+    @mesh.step(once=True, name="charge the order")
+    def charge() -> None:
+        pass
+
+    @app.handler
+    def sell(task: mesh.BlockingTask, _: None) -> None:
+        charge()
+        time.sleep(2)
+
+    cluster.start(["b"], app.serve)
+    task = sell.submit(m, None)
+    cluster.sleep("1s")
+    cluster.partition(["a"], ["b"])
+    m.cancel(task)
+    cluster.sleep("3s")
+    cluster.heal()
+    cluster.sleep("1m")
+    causes = m.ask("report")["causes"]
+    assert [it["code"] for it in causes if it["needs_person"]] == ["despite_cancellation"]
+
+
 def test_a_result_that_crosses_its_undo_needs_a_person(cluster, m):
     app, index = indexing()
 
