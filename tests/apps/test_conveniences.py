@@ -116,13 +116,13 @@ def test_a_result_that_only_crosses_its_cancellation_needs_no_person(
 def test_a_payment_that_crosses_its_cancellation_needs_a_person(cluster, m):
     app = mesh.App("Shop")
 
-    @mesh.step(once=True, name="charge the order")
+    @mesh.step(once=True)
     def charge() -> None:
         pass
 
     @app.handler
     def sell(task: mesh.BlockingTask, _: None) -> None:
-        charge()
+        task.step("charge", charge)
         time.sleep(2)
 
     cluster.start(["b"], app.serve)
