@@ -33,18 +33,13 @@ def orders_paid_twice(history: History) -> Findings:
                 yield Finding(
                     f"{call['run']} makes call {number + 1} for {order} at "
                     f"{history.at(call['t'])}, after {len(repeats)} times repeat",
-                    _why_paid_twice(history, calls[0], call),
+                    _why_paid_twice(history, call),
                 )
 
 
-def _why_paid_twice(history: History, first: Line, call: Line) -> Allowance | None:
+def _why_paid_twice(history: History, call: Line) -> Allowance | None:
     fallbacks = (it for it in history["falls_back"] if it["order"] == call["order"])
-    if any(it["t"] <= call["t"] for it in fallbacks):
-        return Allowance.FALLBACK
-    is_child = "." in call["key"]
-    if is_child and any(first["t"] <= it["t"] <= call["t"] for it in history["pruned"]):
-        return Allowance.UNKNOWN_COUNTERPART
-    return None
+    return Allowance.FALLBACK if any(it["t"] <= call["t"] for it in fallbacks) else None
 
 
 @checker
