@@ -1,6 +1,6 @@
 # All targets use one virtual environment, .venv, which is created on first use and updated when
 # pyproject.toml or the pinned versions change.
-# `make PYTHON=python3.13 test` selects another Python.
+# `make PYTHON=python3.15 test` selects another Python.
 
 PYTHON ?= python3
 VENV   := .venv
@@ -21,7 +21,7 @@ install = { ! $(BIN)/python -m pip config list | grep -q '\.index-url' && \
   $(PIP) install --no-compile $(PINNED) --editable '$(1)'
 
 .DEFAULT_GOAL := help
-.PHONY: help setup pins generate demo lint quick test test-full test-released test-newest test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds soak coverage mutants bench docs clean distclean
+.PHONY: help setup pins generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-packages slow fuzz breaks seeds soak coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -29,11 +29,9 @@ help:
 	@echo "make test    format, lint, types, the quick tests of each package and the main journeys"
 	@echo "make test-full  the other journeys, the properties and the expensive cases (TURN=n: a fifth of the costly ones)"
 	@echo "make test-released  the last release's tests against this program (TESTS=paths, CHANGED=1)"
-	@echo "make test-newest  the SDK's quick tests on the newest Python (needs micromamba)"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
-	@echo "make newest-python  install the newest Python for make test-newest and make slow"
 	@echo "make slow    the long tests, with fixed seeds; resumes (SLICE=1..9: one part; RESUME=always)"
 	@echo "make newest-packages  make test with the newest packages; make pins: renew the pinned ones"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
@@ -49,10 +47,10 @@ setup: $(READY)
 # A stamp is written last, so an interrupted setup starts over.
 $(RUNS): pyproject.toml $(PINS)
 	@command -v $(PYTHON) >/dev/null || { \
-	  echo "$(PYTHON) is missing. On Debian: apt-get install python3 python3-venv" >&2; exit 1; }
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	  echo "Python 3.11 or later is needed; $(PYTHON) is $$($(PYTHON) --version)." \
-	    "Name another one: make PYTHON=python3.12 ..." >&2; exit 1; }
+	  echo "$(PYTHON) is missing. Install Python 3.15; see docs/start/install.md" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
+	  echo "Python 3.15 or later is needed; $(PYTHON) is $$($(PYTHON) --version)." \
+	    "Name another one: make PYTHON=python3.15 ..." >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	  echo "$(PYTHON) cannot make virtual environments." \
 	    "On Debian: apt-get install python3-venv" >&2; exit 1; }
@@ -73,7 +71,7 @@ $(READY): $(RUNS)
 PINNED_EXTRAS := dev docs installer langchain openai-agents pydantic-ai framework-tests
 
 pins: $(RUNS)
-	$(UV) pip compile --quiet --upgrade --universal --python-version 3.11 --no-annotate \
+	$(UV) pip compile --quiet --upgrade --universal --python-version 3.15 --no-annotate \
 	  --custom-compile-command 'make pins' $(addprefix --extra ,$(PINNED_EXTRAS)) \
 	  pyproject.toml --output-file tests/pins.txt
 
@@ -94,7 +92,7 @@ demo: $(RUNS)
 # JOBS=0 runs them serially, in one process.
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 SPARE := $(CORES)
-test quick test-newest: SPARE := 1
+test quick: SPARE := 1
 JOBS  ?= $(shell expr $(CORES) + $(SPARE))
 # SLOWEST=20 lists that many of the slowest tests and files. COST=FILE records each one's CPU time.
 OPTIONS = -n $(JOBS) --maxprocesses=8 $(if $(SLOWEST),--durations=$(SLOWEST))
@@ -106,7 +104,7 @@ MINUTES ?= 30
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
 # mypy runs beside the tests and prints only errors, so that pytest's summary ends a good run.
-demo test test-full test-released test-newest quick slow seeds breaks: export PYTHONDONTWRITEBYTECODE :=
+demo test test-full test-released quick slow seeds breaks: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@echo "$(BIN)/mypy, beside the tests"
 	@$(BIN)/mypy --no-error-summary & types=$$!; trap 'kill $$types; exit 130' INT; \
@@ -159,15 +157,12 @@ test-agents: sandbox-tools $(AGENTS_DIR)/.installed
 	  PATH="$(abspath $(BIN)):$$PATH:/usr/sbin:/sbin" sh -c 'ip link set lo up && exec "$$@"' sh \
 	  python -m pytest -m slow --timeout=300 --basetemp $(AGENTS_DIR)/tmp tests/agents
 
-# sandbox-runtime, with the Node.js that it needs, about 200 MB. Without it its tests skip.
+# sandbox-runtime, which needs Node.js. Without it its tests skip.
 SRT_DIR := $(VENV)/srt
 
 sandbox-tools: $(READY)
-	@if command -v micromamba >/dev/null && [ ! -e $(SRT_DIR)/node/bin/node ]; then \
-	  micromamba create -q -y -p $(abspath $(SRT_DIR))/node -c conda-forge nodejs=22; fi
-	@export PATH="$(abspath $(SRT_DIR))/node/bin:$$PATH"; \
-	if [ ! -e $(SRT_DIR)/node_modules/.bin/srt ] && command -v npm >/dev/null && \
-	  node -e 'process.exit(+(parseInt(process.versions.node) < 22))'; then \
+	@if [ ! -e $(SRT_DIR)/node_modules/.bin/srt ] && command -v npm >/dev/null && \
+	  node -e 'process.exit(+(parseInt(process.versions.node) < 26))'; then \
 	  npm install --prefix $(SRT_DIR) --ignore-scripts --no-audit --no-fund @anthropic-ai/sandbox-runtime@0.0.84; fi
 
 # What the tests of pull requests need, about 800 MB. Without it they skip, and say so.
@@ -178,30 +173,6 @@ forge-tools: $(READY)
 	  micromamba create -q -y -p $(abspath $(FORGE_DIR))/gitea -c conda-forge gitea=1.25; fi
 	@if command -v npm >/dev/null && [ ! -e $(FORGE_DIR)/node_modules/@octokit/openapi ]; then \
 	  npm install --prefix $(FORGE_DIR) --ignore-scripts --no-audit --no-fund @octokit/openapi@24.0.0; fi
-
-# The newest Python with what the SDK's tests need, about 500 MB. Without it their run on it skips.
-NEWEST_DIR := $(VENV)/newest
-
-newest-python: $(READY)
-	@if command -v micromamba >/dev/null; then \
-	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge $(NEWEST_PYTHON) pip && \
-	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile $(NEWEST_PINS) --editable '.[testing]' \
-	    gevent google-genai httpx hypothesis ipykernel langchain-core numpy \
-	    'pydantic-ai-slim[anthropic,openai]' opentelemetry-exporter-otlp-proto-http opentelemetry-sdk \
-	    sentry-sdk pytest pytest-timeout pytest-trio pytest-xdist ruff uvicorn; fi
-
-# CI gets the same versions in each run. `make slow` tries the newest ones.
-NEWEST_PYTHON := python
-test-newest: NEWEST_PYTHON := python=3.15
-test-newest: NEWEST_PINS := $(PINNED)
-SDK_TESTS := tests/apps tests/mesh/api/sdk
-
-# Hypothesis misreads that Python's reference counts, and warns of its own generator.
-test-newest: newest-python
-	@if [ -e $(NEWEST_DIR)/bin/python ]; then \
-	  $(NEWEST_DIR)/bin/python -m pytest $(OPTIONS) --dist worksteal -m 'not ($(LATER))' \
-	    -o cache_dir=.pytest_cache/$@ -W 'ignore:It looks like `register_random` was passed' $(SDK_TESTS); \
-	else echo "The tests on the newest Python are skipped, since micromamba is missing."; fi
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)
@@ -215,7 +186,7 @@ LONG = --dist load --maxschedchunk=1 --timeout=3600 --ignore=tests/mutants \
 
 # Leaves out what has passed in an interrupted or failed run of the same source. The newest packages
 # come first, so a run that resumes has tried them. SLICE=n runs one part, and keeps the record.
-slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
+slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools
 	@test -e .slow/passed || $(MAKE) --no-print-directory newest-packages
 	MESH_SIM_SEED=1 $(PYTEST) $(LONG) -m 'slow and not search' --resume=.slow/passed \
 	  $(if $(RESUME),--resume-after-changes) $(if $(SLICE),--slice=$(SLICE))

@@ -10,7 +10,7 @@ Source: docs/development/formats/log.md §Authority bodies.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.form import (
     Value,
@@ -76,7 +76,7 @@ LIMIT_VOID_SUFFIX: Final = 2
 LIMIT_CHAIN_DEPTH: Final = 3
 
 #: A seq and the id of the entry at that position.
-Tip: TypeAlias = tuple[int, bytes]
+type Tip = tuple[int, bytes]
 
 
 @frozen

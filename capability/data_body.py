@@ -10,7 +10,7 @@ Source: docs/development/formats/log.md §Data body, §Operations.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from capability import ops
 from capability.columns import Registers, registers
@@ -66,7 +66,6 @@ _OPS_AT: Final = 6
 #: A body with fewer operations gains nothing from `columns`, and is parsed as it is decoded.
 COLUMN_OPS_MIN = 8
 
-_Id = TypeVar("_Id", bound=bytes)
 _Rest = tuple[Value, ...]
 
 
@@ -165,7 +164,7 @@ def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
     )
 
 
-def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
+def _ids[Id: bytes](value: Value, size: int, most: int, what: str) -> tuple[Id, ...]:
     # Check sets of types and sizes instead of each item: a replay runs this for every entry.
     table = array(value, what, most=most)
     if not table:
@@ -174,7 +173,7 @@ def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
         raise FormError(f"malformed {what}: expected items of {size} bytes each")
     if len(set(table)) != len(table):
         raise FormError(f"malformed {what}: duplicate item in the list of ids")
-    return cast("tuple[_Id, ...]", table)
+    return cast("tuple[Id, ...]", table)
 
 
 def _names(value: Value) -> tuple[str, ...]:

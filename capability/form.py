@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import pairwise
-from typing import TypeVar
 
 from capability.errors import FormError
 from capability.limits import BODY_BYTES_MAX, DEPTH_MAX, INT_MAX
@@ -28,9 +27,6 @@ __all__ = [
     "text",
     "unsigned",
 ]
-
-
-_Key = TypeVar("_Key", bytes, int, str, tuple[bytes, int])
 
 
 def decode_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
@@ -104,7 +100,7 @@ def text(value: Value, what: str, *, most: int) -> str:
     return value
 
 
-def ascending(keys: Iterable[_Key], what: str) -> None:
+def ascending[Key: (bytes, int, str, tuple[bytes, int])](keys: Iterable[Key], what: str) -> None:
     """Raise FormError unless *keys* strictly ascend, so that a set has only one encoding."""
     for before, after in pairwise(keys):
         if not before < after:

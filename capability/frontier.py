@@ -11,7 +11,7 @@ Source: docs/development/formats/state.md §Frontier root.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import DOMAIN_FRONTIER, DOMAIN_PROOF, NodeKey, digest
@@ -26,7 +26,7 @@ BUCKETS: Final = 256
 _EMPTY: Final = bytes(32)
 
 #: The wire form of a row; the lane number is sent once for all rows.
-RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
+type RowValue = tuple[NodeKey, int, bytes, bytes]
 
 
 @statically_frozen

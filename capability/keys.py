@@ -9,7 +9,7 @@ that gives different results for the known cases in `capability.edge_cases`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from nacl.bindings import crypto_sign, crypto_sign_open, crypto_sign_seed_keypair
 from nacl.exceptions import CryptoError
@@ -34,7 +34,7 @@ _RFC_SIGNATURE: Final = bytes.fromhex(
 
 
 #: (public key, data, signature) → whether the signature is valid.
-Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
+type Verify = Callable[[bytes, bytes, bytes], bool]
 
 
 class Signer(Protocol):
@@ -74,7 +74,7 @@ def verify(public: bytes, data: bytes, signature: bytes) -> bool:
         return False
     try:
         crypto_sign_open(signature + data, public)
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         return False
     return True
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.entry import Entry, Header, SignedHeader
 from capability.ids import ID_BYTES, NodeKey
@@ -39,7 +39,7 @@ BRANCH_ENTRIES_MAX: Final = 4096
 PROOFS_WAITING_MAX: Final = 4
 
 #: A lane's author and number.
-LaneKey: TypeAlias = tuple[NodeKey, int]
+type LaneKey = tuple[NodeKey, int]
 
 #: The timestamp before seq 1, lower than any real one.
 _BEFORE_ALL: Final = -1

@@ -15,7 +15,6 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
 
 from capability.ids import NodeKey
 from capability.lane import Lane, Path
@@ -24,7 +23,7 @@ from crdt.classes import define, field
 __all__ = ["IsDead", "LaneEnds"]
 
 #: (author, hlc, leaf, seq) of an entry → whether it is dead.
-IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
+type IsDead = Callable[[NodeKey, int, bytes, int], bool]
 
 
 @define

@@ -9,7 +9,7 @@ Source: docs/development/formats/log.md §Operations.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.form import Value
 from capability.ids import WorknodeId
@@ -100,7 +100,7 @@ MODE_CONSENSUS: Final = 1
 
 #: An operation's id as [r, index]. If r > 0, its entry is refs[r − 1]. Otherwise its entry is in
 #: the same lane, at this entry's seq + r.
-WireDot: TypeAlias = tuple[int, int]
+type WireDot = tuple[int, int]
 
 
 @statically_frozen
@@ -224,7 +224,7 @@ class Reserved:
     fields: tuple[Value, ...]
 
 
-Payload: TypeAlias = (
+Payload = (
     Create
     | Move
     | Register
@@ -240,7 +240,7 @@ Payload: TypeAlias = (
     | Reserved
 )
 #: The payloads that hold dots. Code that moves an entry in a log must translate those dots.
-Removal: TypeAlias = MultiValue | SetAdd | SetRemove | Release
+Removal = MultiValue | SetAdd | SetRemove | Release
 
 
 @statically_frozen

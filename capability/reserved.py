@@ -11,7 +11,7 @@ Source: docs/development/formats/log.md §Authority bodies.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.bodies import PinRow, read_roots, read_rows
 from capability.entry import (
@@ -273,7 +273,7 @@ def decode_checkpoint(body: bytes) -> Checkpoint:
     return _checkpoint(decode_body(body, 3, "checkpoint"))
 
 
-ReservedBody: TypeAlias = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint
+ReservedBody = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint
 
 
 def decode_reserved(kind: int, body: bytes) -> ReservedBody:

@@ -223,7 +223,7 @@ def print_error(app: App, error: MeshError) -> None:
     if out:
         try:
             _print(out)
-        except (OutputClosed, MeshError):
+        except OutputClosed, MeshError:
             # The exit code still reports the error.
             discard(sys.stdout)
     _print_stderr(err)

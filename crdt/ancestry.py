@@ -13,14 +13,9 @@ Differs: there is no re-rooting, and edges are loaded lazily by queries.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeVar
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 __all__ = ["Ancestry"]
-
-Id = TypeVar("Id", bound=bytes)
 
 
 class _Node:
@@ -34,7 +29,7 @@ class _Node:
         self.right: _Node | None = None
 
 
-class Ancestry(Generic[Id]):
+class Ancestry[Id: bytes]:
     """
     A link-cut tree for fast ancestor queries in a forest whose nodes can move.
 

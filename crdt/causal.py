@@ -9,13 +9,9 @@ Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018, 
 Differs: one sorted pass compacts the cloud; the authors' C++ repeats until nothing changes.
 """
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator, Mapping
 
 from crdt.classes import field, frozen
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 __all__ = ["CausalContext", "Dot"]
 
@@ -36,14 +32,14 @@ class CausalContext:
     cloud: frozenset[Dot] = frozenset()
 
     @classmethod
-    def of(cls, dots: "Iterable[Dot]") -> "CausalContext":
+    def of(cls, dots: Iterable[Dot]) -> CausalContext:
         """Return the context that contains exactly *dots*."""
         return _compacted({}, dots)
 
     def __contains__(self, dot: Dot) -> bool:
         return dot.counter <= self.vector.get(dot.replica, 0) or dot in self.cloud
 
-    def __iter__(self) -> "Iterator[Dot]":
+    def __iter__(self) -> Iterator[Dot]:
         """Yield every dot in the set, ascending. Cost: O(writes), even if stored compactly."""
         return iter(self.difference(CausalContext()))
 
@@ -56,7 +52,7 @@ class CausalContext:
         ahead = (dot.counter for dot in self.cloud if dot.replica == replica)
         return Dot(replica, max(ahead, default=seen) + 1)
 
-    def join(self, other: "CausalContext") -> "CausalContext":
+    def join(self, other: CausalContext) -> CausalContext:
         """Return the union of two contexts. Cost: O(replicas + cloud)."""
         vector = dict(self.vector)
         for replica, counter in other.vector.items():
@@ -64,7 +60,7 @@ class CausalContext:
                 vector[replica] = counter
         return _compacted(vector, self.cloud | other.cloud)
 
-    def leq(self, other: "CausalContext") -> bool:
+    def leq(self, other: CausalContext) -> bool:
         """Whether *other* has all these dots. Cost: O(replicas + cloud)."""
         # If *other* has a replica's dots 1 .. n, they are in its vector and never in its cloud. So
         # this vector need only be compared with the other vector.
@@ -72,7 +68,7 @@ class CausalContext:
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)
 
-    def difference(self, other: "CausalContext") -> "list[Dot]":
+    def difference(self, other: CausalContext) -> list[Dot]:
         """Return the dots that *other* lacks. Cost: O(result + cloud)."""
         missing = [dot for dot in self.cloud if dot not in other]
         for replica, counter in self.vector.items():
@@ -83,7 +79,7 @@ class CausalContext:
         return sorted(missing)
 
 
-def _compacted(vector: dict[bytes, int], dots: "Iterable[Dot]") -> CausalContext:
+def _compacted(vector: dict[bytes, int], dots: Iterable[Dot]) -> CausalContext:
     # In ascending order one pass suffices: a dot that closes a gap precedes those after it.
     cloud = []
     for dot in sorted(dots):

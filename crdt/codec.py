@@ -14,16 +14,14 @@ Source: MessagePack specification, https://github.com/msgpack/msgpack/blob/maste
 """
 
 import re
+from collections.abc import Callable, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 import msgpack  # type: ignore[import-untyped]  # it ships no stubs; this module is its wrapper
 from msgpack._cmsgpack import Packer  # type: ignore[import-untyped]
 
 from crdt.errors import CodecError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 __all__ = [
     "DEPTH_MAX",
@@ -42,7 +40,7 @@ __all__ = [
     "unpack",
 ]
 
-Value: TypeAlias = "bool | int | str | bytes | tuple[Value, ...] | None"
+type Value = bool | int | str | bytes | tuple[Value, ...] | None
 
 # Symmetric, so that negation never leaves the range.
 INT_MAX: Final = 2**63 - 1
@@ -84,7 +82,7 @@ _OUT_OF_RANGE: Final = re.compile(rb"\xcb|\xcf[\x80-\xff]|\xd3\x80")
 
 # One shared packer, because creating one costs five times as much as packing a small op. Only the
 # compiled packer is safe to share between threads, so it is imported by name.
-_pack: "Final[Callable[[object], bytes]]" = Packer(autoreset=True, use_bin_type=True).pack
+_pack: Final[Callable[[object], bytes]] = Packer(autoreset=True, use_bin_type=True).pack
 
 
 def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
@@ -304,7 +302,7 @@ def _check(value: object, data: bytes, depth_max: int) -> None:
     raise CodecError(f"arrays are nested deeper than {depth_max} levels")
 
 
-def _check_kinds(level: "Sequence[object]") -> None:
+def _check_kinds(level: Sequence[object]) -> None:
     # Enumerations and named tuples are allowed, except ExtType, which is also a named tuple.
     for item in level:
         if isinstance(item, msgpack.ExtType) or not (
@@ -316,7 +314,7 @@ def _check_kinds(level: "Sequence[object]") -> None:
             )
 
 
-def _check_ranges(level: "Sequence[object]") -> None:
+def _check_ranges(level: Sequence[object]) -> None:
     numbers = [item for item in level if isinstance(item, int)]
     if min(numbers, default=0) < INT_MIN or max(numbers, default=0) > INT_MAX:
         raise CodecError(

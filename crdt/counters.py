@@ -8,17 +8,13 @@ Differs: `Counter` gives every increment its own dot, whereas the authors' C++ `
     would remove nothing from the new one.
 """
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
 
 from crdt.causal import CausalContext
 from crdt.classes import field, frozen
 from crdt.codec import encode
 from crdt.dotstore import CausalLattice, DotFun
 from crdt.encoded import decoded
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["Counter", "PNCounter"]
 
@@ -44,12 +40,12 @@ class Counter(CausalLattice[DotFun]):
             total += amount
         return total
 
-    def increment(self, *, replica: bytes, amount: int) -> "Counter":
+    def increment(self, *, replica: bytes, amount: int) -> Counter:
         """Add *amount*, which may be negative."""
         dot = self.context.next_dot(replica)
         return Counter(DotFun({dot: encode(amount)}), CausalContext.of((dot,)))
 
-    def reset(self) -> "Counter":
+    def reset(self) -> Counter:
         """Return a delta that resets the counter to zero; concurrent increments survive it."""
         return Counter(DotFun(), CausalContext.of(self.store.dots()))
 
@@ -69,7 +65,7 @@ class PNCounter:
         """The counter's value: all increments minus all decrements, over all replicas."""
         return sum(up - down for up, down in self.totals.values())
 
-    def increment(self, *, replica: bytes, amount: int) -> "PNCounter":
+    def increment(self, *, replica: bytes, amount: int) -> PNCounter:
         """Return a delta that adds *amount*, which may be negative; an empty delta if it is 0."""
         up, down = self.totals.get(replica, (0, 0))
         if amount > 0:
@@ -78,11 +74,11 @@ class PNCounter:
             return PNCounter({replica: (0, down - amount)})
         return PNCounter()
 
-    def bottom(self) -> "PNCounter":
+    def bottom(self) -> PNCounter:
         """The counter without increments."""
         return PNCounter()
 
-    def join(self, other: "PNCounter") -> "PNCounter":
+    def join(self, other: PNCounter) -> PNCounter:
         """Merge two counters, keeping each replica's greater total of each sign."""
         totals = dict(self.totals)
         for replica, (up, down) in other.totals.items():
@@ -90,7 +86,7 @@ class PNCounter:
             totals[replica] = (max(up, my_up), max(down, my_down))
         return PNCounter(totals)
 
-    def leq(self, other: "PNCounter") -> bool:
+    def leq(self, other: PNCounter) -> bool:
         """Whether *other* includes this counter's state: none of its replica totals is lower."""
         for replica, (up, down) in self.totals.items():
             their_up, their_down = other.totals.get(replica, (0, 0))
@@ -98,7 +94,7 @@ class PNCounter:
                 return False
         return True
 
-    def decompose(self) -> "Iterator[PNCounter]":
+    def decompose(self) -> Iterator[PNCounter]:
         """Split the counter into minimal states, one for each replica and sign."""
         for replica, (up, down) in sorted(self.totals.items()):
             if up:
@@ -106,7 +102,7 @@ class PNCounter:
             if down:
                 yield PNCounter({replica: (0, down)})
 
-    def delta_since(self, remote: "PNCounter") -> "PNCounter":
+    def delta_since(self, remote: PNCounter) -> PNCounter:
         """
         Return a delta with the per-replica totals in which *remote* is behind.
 

@@ -13,16 +13,13 @@ Differs: a DotFun maps to encoded values in byte order instead of to any lattice
     one value, so the order matters only if an author reuses a dot.
 """
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
+from collections.abc import Container, Iterator, Mapping
+from typing import Protocol, Self
 
 from attrs import evolve
 
 from crdt.causal import CausalContext, Dot
 from crdt.classes import field, frozen
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
 
 __all__ = ["CausalLattice", "DotFun", "DotMap", "DotSet", "DotStore"]
 
@@ -35,7 +32,7 @@ class DotStore(Protocol):
     def bottom(self) -> Self:
         """Return an empty CRDT store of the same type."""
 
-    def dots(self) -> "Iterator[Dot]":
+    def dots(self) -> Iterator[Dot]:
         """Yield the id of every write not yet removed, once for each key it is stored under."""
 
     def join(self, other: Self, context: CausalContext, other_context: CausalContext) -> Self:
@@ -48,7 +45,7 @@ class DotStore(Protocol):
         *context* is this store's causal context.
         """
 
-    def only(self, dots: "Container[Dot]") -> Self:
+    def only(self, dots: Container[Dot]) -> Self:
         """Return the part of this CRDT store that the writes with the ids *dots* added."""
 
 
@@ -61,17 +58,15 @@ class DotSet:
     def __bool__(self) -> bool:
         return bool(self.members)
 
-    def bottom(self) -> "DotSet":
+    def bottom(self) -> DotSet:
         """Return an empty set of dots."""
         return DotSet()
 
-    def dots(self) -> "Iterator[Dot]":
+    def dots(self) -> Iterator[Dot]:
         """Yield the ids of the writes that have not been removed, in no particular order."""
         return iter(self.members)
 
-    def join(
-        self, other: "DotSet", context: CausalContext, other_context: CausalContext
-    ) -> "DotSet":
+    def join(self, other: DotSet, context: CausalContext, other_context: CausalContext) -> DotSet:
         """Join two sets, keeping a dot if both have it or the other side has not seen it."""
         mine, theirs = self.members, other.members
         return DotSet(
@@ -80,11 +75,11 @@ class DotSet:
             | frozenset(dot for dot in theirs - mine if dot not in context)
         )
 
-    def leq(self, other: "DotSet", context: CausalContext) -> bool:
+    def leq(self, other: DotSet, context: CausalContext) -> bool:
         """Whether *other* has none of the dots that this replica has seen and removed."""
         return all(dot not in context for dot in other.members - self.members)
 
-    def only(self, dots: "Container[Dot]") -> "DotSet":
+    def only(self, dots: Container[Dot]) -> DotSet:
         """Return the subset of the dots that are in *dots*."""
         return DotSet(frozenset(dot for dot in self.members if dot in dots))
 
@@ -98,17 +93,15 @@ class DotFun:
     def __bool__(self) -> bool:
         return bool(self.cells)
 
-    def bottom(self) -> "DotFun":
+    def bottom(self) -> DotFun:
         """Return an empty map of dots to values."""
         return DotFun()
 
-    def dots(self) -> "Iterator[Dot]":
+    def dots(self) -> Iterator[Dot]:
         """Yield the ids of the writes that have not been removed."""
         return iter(self.cells)
 
-    def join(
-        self, other: "DotFun", context: CausalContext, other_context: CausalContext
-    ) -> "DotFun":
+    def join(self, other: DotFun, context: CausalContext, other_context: CausalContext) -> DotFun:
         """Join two maps, keeping a dot if both have it or the other side has not seen it."""
         cells = {
             dot: value
@@ -122,7 +115,7 @@ class DotFun:
                 cells[dot] = value
         return DotFun(cells)
 
-    def leq(self, other: "DotFun", context: CausalContext) -> bool:
+    def leq(self, other: DotFun, context: CausalContext) -> bool:
         """
         Whether *other* has no dot that was removed here, and no bytewise smaller value.
 
@@ -133,16 +126,13 @@ class DotFun:
             for dot, value in other.cells.items()
         )
 
-    def only(self, dots: "Container[Dot]") -> "DotFun":
+    def only(self, dots: Container[Dot]) -> DotFun:
         """Return the part of the map whose dots are in *dots*."""
         return DotFun({dot: value for dot, value in self.cells.items() if dot in dots})
 
 
-S = TypeVar("S", bound=DotStore)
-
-
 @frozen
-class DotMap(Generic[S]):
+class DotMap[S: DotStore]:
     """A CRDT map from encoded keys to sets of writes. A key goes when its last write is removed."""
 
     stores: Mapping[bytes, S] = field(factory=dict)
@@ -150,18 +140,18 @@ class DotMap(Generic[S]):
     def __bool__(self) -> bool:
         return bool(self.stores)
 
-    def bottom(self) -> "DotMap[S]":
+    def bottom(self) -> DotMap[S]:
         """Return a CRDT map with no keys."""
         return DotMap()
 
-    def dots(self) -> "Iterator[Dot]":
+    def dots(self) -> Iterator[Dot]:
         """Yield the ids of the writes, under any key, that have not been removed."""
         for store in self.stores.values():
             yield from store.dots()
 
     def join(
-        self, other: "DotMap[S]", context: CausalContext, other_context: CausalContext
-    ) -> "DotMap[S]":
+        self, other: DotMap[S], context: CausalContext, other_context: CausalContext
+    ) -> DotMap[S]:
         """Join two maps key by key, given their causal contexts."""
         stores = {}
         for key in sorted(self.stores.keys() | other.stores.keys()):
@@ -175,20 +165,20 @@ class DotMap(Generic[S]):
                 stores[key] = joined
         return DotMap(stores)
 
-    def leq(self, other: "DotMap[S]", context: CausalContext) -> bool:
+    def leq(self, other: DotMap[S], context: CausalContext) -> bool:
         """Whether *other* reflects, under every key, this replica's removals and value changes."""
         return all(
             self.stores.get(key, store.bottom()).leq(store, context)
             for key, store in other.stores.items()
         )
 
-    def only(self, dots: "Container[Dot]") -> "DotMap[S]":
+    def only(self, dots: Container[Dot]) -> DotMap[S]:
         """Return the map with only the writes whose ids are in *dots*, and no empty keys."""
         kept = ((key, store.only(dots)) for key, store in self.stores.items())
         return DotMap({key: store for key, store in kept if store})
 
 
-class CausalLattice(Generic[S]):
+class CausalLattice[S: DotStore]:
     """
     The lattice operations of a dot store with its causal context.
 
@@ -220,7 +210,7 @@ class CausalLattice(Generic[S]):
         """Whether *other* already includes every write and removal of this CRDT state."""
         return self.context.leq(other.context) and self.store.leq(other.store, self.context)
 
-    def decompose(self) -> "Iterator[Self]":
+    def decompose(self) -> Iterator[Self]:
         """Split the CRDT state into minimal deltas, one per write seen: its value or removal."""
         for dot in self.context:
             yield self.holding(self.store.only((dot,)), CausalContext.of((dot,)))

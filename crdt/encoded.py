@@ -1,11 +1,8 @@
 """Decoding of the values that lattices store as canonical bytes."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from crdt.codec import Value, decode
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 __all__ = ["decoded", "sorted_values"]
 
@@ -15,6 +12,6 @@ def decoded(data: bytes) -> Value:
     return decode(data, size_max=len(data))
 
 
-def sorted_values(encodings: "Iterable[bytes]") -> tuple[Value, ...]:
+def sorted_values(encodings: Iterable[bytes]) -> tuple[Value, ...]:
     """Decode the distinct serialized values in *encodings*, in the order of their bytes."""
     return tuple(decoded(data) for data in sorted(set(encodings)))

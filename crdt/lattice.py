@@ -10,10 +10,8 @@ Source: Shapiro, Preguica, Baquero, Zawirski: Conflict-free Replicated Data Type
     decompositions and optimal deltas, https://arxiv.org/abs/1803.02750.
 """
 
-from typing import TYPE_CHECKING, Protocol, Self, TypeVar
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Protocol, Self
 
 __all__ = ["Lattice", "delta", "join_all"]
 
@@ -30,7 +28,7 @@ class Lattice(Protocol):
     def leq(self, other: Self) -> bool:
         """Whether merging this CRDT state into *other* would leave *other* unchanged."""
 
-    def decompose(self) -> "Iterable[Self]":
+    def decompose(self) -> Iterable[Self]:
         """
         Split the state into join-irreducible states, in a fixed order.
 
@@ -38,10 +36,7 @@ class Lattice(Protocol):
         """
 
 
-L = TypeVar("L", bound=Lattice)
-
-
-def join_all(states: "Iterable[L]", bottom: L) -> L:
+def join_all[L: Lattice](states: Iterable[L], bottom: L) -> L:
     """Merge all the CRDT *states* into one. Return the empty state *bottom* if there are none."""
     joined = bottom
     for state in states:
@@ -49,7 +44,7 @@ def join_all(states: "Iterable[L]", bottom: L) -> L:
     return joined
 
 
-def delta(a: L, b: L) -> L:
+def delta[L: Lattice](a: L, b: L) -> L:
     """
     Return the smallest CRDT state that, merged into *b*, has the same effect as merging *a*.
 

@@ -8,16 +8,12 @@ Source: Shapiro, Preguica, Baquero, Zawirski: A comprehensive study of Convergen
     Replicated Data Types, INRIA RR-7506, 2011, section 3.3.1 (grow-only set).
 """
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
 
 from crdt.causal import Dot
 from crdt.classes import field, frozen
 from crdt.codec import Value, encode
 from crdt.encoded import decoded
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["AppendLog"]
 
@@ -33,7 +29,7 @@ class AppendLog:
         ordered = sorted((stamp, dot, data) for dot, (stamp, data) in self.appends.items())
         return tuple(decoded(data) for _, _, data in ordered)
 
-    def append(self, *, replica: bytes, stamp: int, value: Value) -> "AppendLog":
+    def append(self, *, replica: bytes, stamp: int, value: Value) -> AppendLog:
         """
         Return a delta that inserts *value* into the log at the timestamp *stamp*.
 
@@ -43,25 +39,25 @@ class AppendLog:
         mine = (dot.counter for dot in self.appends if dot.replica == replica)
         return AppendLog({Dot(replica, max(mine, default=0) + 1): (stamp, encode(value))})
 
-    def bottom(self) -> "AppendLog":
+    def bottom(self) -> AppendLog:
         """The empty log."""
         return AppendLog()
 
-    def join(self, other: "AppendLog") -> "AppendLog":
+    def join(self, other: AppendLog) -> AppendLog:
         """Join two logs. If a faulty author reused a dot, the later timestamp wins."""
         appends = dict(self.appends)
         for dot, append in other.appends.items():
             appends[dot] = max(append, appends.get(dot, append))
         return AppendLog(appends)
 
-    def leq(self, other: "AppendLog") -> bool:
+    def leq(self, other: AppendLog) -> bool:
         """Whether the log *other* contains every value appended to this one."""
         return all(
             dot in other.appends and append <= other.appends[dot]
             for dot, append in self.appends.items()
         )
 
-    def decompose(self) -> "Iterator[AppendLog]":
+    def decompose(self) -> Iterator[AppendLog]:
         """Split the log into minimal states, one for each append."""
         for dot in sorted(self.appends):
             yield AppendLog({dot: self.appends[dot]})

@@ -6,8 +6,8 @@ Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (
     from keys to a lattice), https://arxiv.org/abs/1803.02750.
 """
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from crdt.causal import CausalContext
 from crdt.classes import field, frozen
@@ -16,19 +16,14 @@ from crdt.dotstore import CausalLattice, DotMap
 from crdt.encoded import sorted_values
 from crdt.lattice import Lattice, delta
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
 __all__ = ["GMap", "ORMap"]
 
-L = TypeVar("L", bound=Lattice)
 
 # V determines its dot store, but Python's types cannot express that, so the store is Any.
-V = TypeVar("V", bound=CausalLattice[Any])
 
 
 @frozen
-class GMap(Generic[L]):
+class GMap[L: Lattice]:
     """A grow-only map from encoded keys to states of one lattice. Bottom is never stored."""
 
     empty: L
@@ -46,7 +41,7 @@ class GMap(Generic[L]):
         """Return the CRDT stored under *key*, or an empty one if there is none."""
         return self.cells.get(encode(key), self.empty)
 
-    def apply(self, key: Value, mutator: "Callable[[L], L]") -> "GMap[L]":
+    def apply(self, key: Value, mutator: Callable[[L], L]) -> GMap[L]:
         """
         Return a delta that changes the CRDT stored under *key*.
 
@@ -59,11 +54,11 @@ class GMap(Generic[L]):
         change = mutator(self.get(key))
         return self._of({} if change.leq(self.empty) else {encode(key): change})
 
-    def bottom(self) -> "GMap[L]":
+    def bottom(self) -> GMap[L]:
         """Return the map's initial state, with no keys."""
         return self._of({})
 
-    def join(self, other: "GMap[L]") -> "GMap[L]":
+    def join(self, other: GMap[L]) -> GMap[L]:
         """Merge two maps by merging the CRDTs stored under each key."""
         less, more = sorted((self.cells, other.cells), key=len)
         cells = dict(more)
@@ -73,20 +68,20 @@ class GMap(Generic[L]):
             cells[key] = value if mine is value else mine.join(value)
         return self._of(cells)
 
-    def leq(self, other: "GMap[L]") -> bool:
+    def leq(self, other: GMap[L]) -> bool:
         """Whether, for every key, the CRDT in *other* includes the state of the one in this map."""
         return all(
             (theirs := other.cells.get(key)) is value or (theirs is not None and value.leq(theirs))
             for key, value in self.cells.items()
         )
 
-    def decompose(self) -> "Iterator[GMap[L]]":
+    def decompose(self) -> Iterator[GMap[L]]:
         """Split the map into minimal states, one for each minimal part of each value."""
         for key, value in sorted(self.cells.items(), key=lambda cell: cell[0]):
             for part in value.decompose():
                 yield self._of({key: part})
 
-    def delta_since(self, remote: "GMap[L]") -> "GMap[L]":
+    def delta_since(self, remote: GMap[L]) -> GMap[L]:
         """Return the smallest delta that brings the map *remote* up to date. Cost: O(own keys)."""
         cells = {}
         for key, value in self.cells.items():
@@ -97,12 +92,12 @@ class GMap(Generic[L]):
                 cells[key] = delta(value, theirs)
         return self._of(cells)
 
-    def _of(self, cells: Mapping[bytes, L]) -> "GMap[L]":
+    def _of(self, cells: Mapping[bytes, L]) -> GMap[L]:
         return GMap(self.empty, cells)
 
 
 @frozen
-class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
+class ORMap[V: CausalLattice[Any]](CausalLattice[DotMap[Any]]):
     """
     An observed-remove map CRDT, whose values are themselves CRDTs.
 
@@ -128,7 +123,7 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
         store = self.store.stores.get(encode(key))
         return self.empty.holding(self.empty.store if store is None else store, self.context)
 
-    def apply(self, key: Value, mutator: "Callable[[V], V]") -> "ORMap[V]":
+    def apply(self, key: Value, mutator: Callable[[V], V]) -> ORMap[V]:
         """
         Return a delta that changes the CRDT stored under *key*.
 
@@ -142,12 +137,12 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
         store = DotMap({encode(key): change.store} if change.store else {})
         return self.holding(store, change.context)
 
-    def remove(self, key: Value) -> "ORMap[V]":
+    def remove(self, key: Value) -> ORMap[V]:
         """Return a delta that removes *key*; concurrent writes to that key survive it."""
         store = self.store.stores.get(encode(key))
         seen = CausalContext() if store is None else CausalContext.of(store.dots())
         return self.holding(DotMap(), seen)
 
-    def clear(self) -> "ORMap[V]":
+    def clear(self) -> ORMap[V]:
         """Return a delta that removes every key; concurrent writes survive it."""
         return self.holding(DotMap(), CausalContext.of(self.store.dots()))

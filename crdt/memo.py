@@ -2,11 +2,9 @@
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, TypeVar, cast
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
+from typing import Any, cast
 
 
-def memoized(size_max: int) -> Callable[[_Function], _Function]:
+def memoized[Function: Callable[..., Any]](size_max: int) -> Callable[[Function], Function]:
     """Return a decorator that keeps the results of the latest *size_max* different calls."""
-    return cast("Callable[[_Function], _Function]", lru_cache(size_max))
+    return cast("Callable[[Function], Function]", lru_cache(size_max))

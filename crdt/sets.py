@@ -5,16 +5,13 @@ Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (
     https://arxiv.org/abs/1603.01529.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from crdt.causal import CausalContext, Dot
 from crdt.classes import field, frozen
 from crdt.codec import Value, encode
 from crdt.dotstore import CausalLattice, DotMap, DotSet
 from crdt.encoded import sorted_values
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["AWSet", "GSet"]
 
@@ -32,28 +29,28 @@ class GSet:
         """Return the set's values, sorted by their serialized bytes."""
         return sorted_values(self.members)
 
-    def add(self, value: Value) -> "GSet":
+    def add(self, value: Value) -> GSet:
         """Return a delta that adds *value* to the set, even if it is already present."""
         return GSet(frozenset((encode(value),)))
 
-    def bottom(self) -> "GSet":
+    def bottom(self) -> GSet:
         """The empty set."""
         return GSet()
 
-    def join(self, other: "GSet") -> "GSet":
+    def join(self, other: GSet) -> GSet:
         """Merge two sets by taking their union."""
         return GSet(self.members | other.members)
 
-    def leq(self, other: "GSet") -> bool:
+    def leq(self, other: GSet) -> bool:
         """Whether *other* contains every value of this set."""
         return self.members <= other.members
 
-    def decompose(self) -> "Iterator[GSet]":
+    def decompose(self) -> Iterator[GSet]:
         """Split the set into minimal states, one for each value."""
         for member in sorted(self.members):
             yield GSet(frozenset((member,)))
 
-    def delta_since(self, remote: "GSet") -> "GSet":
+    def delta_since(self, remote: GSet) -> GSet:
         """The values that *remote* lacks."""
         return GSet(self.members - remote.members)
 
@@ -77,7 +74,7 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
         """Return the set's values, sorted by their serialized bytes."""
         return sorted_values(self.store.stores)
 
-    def add(self, *, replica: bytes, value: Value) -> "AWSet":
+    def add(self, *, replica: bytes, value: Value) -> AWSet:
         """Return a delta that adds *value*. It survives any remove that has not seen this add."""
         key = encode(value)
         dot = self.context.next_dot(replica)
@@ -85,11 +82,11 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
             DotMap({key: DotSet(frozenset((dot,)))}), CausalContext.of((dot, *self._seen(key)))
         )
 
-    def remove(self, *, value: Value) -> "AWSet":
+    def remove(self, *, value: Value) -> AWSet:
         """Return a delta that removes *value* from the set; a concurrent add survives it."""
         return AWSet(DotMap(), CausalContext.of(self._seen(encode(value))))
 
-    def clear(self) -> "AWSet":
+    def clear(self) -> AWSet:
         """Return a delta that removes every value from the set; concurrent adds survive it."""
         return AWSet(DotMap(), CausalContext.of(self.store.dots()))
 

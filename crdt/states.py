@@ -6,7 +6,7 @@ Collections are sorted arrays. Decoding builds a normalised state and encodes it
 accepts exactly the bytes that `encode_state` writes.
 """
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from crdt.causal import CausalContext, Dot
 from crdt.codec import Value, decode, encode
@@ -22,7 +22,6 @@ from crdt.sets import AWSet, GSet
 
 __all__ = ["STATE_BYTES_MAX", "decode_state", "encode_state"]
 
-L = TypeVar("L", bound=Lattice)
 #: The default limit of `decode_state`. A guess.
 STATE_BYTES_MAX: Final = 16 * 1024 * 1024
 #: Each level of maps adds two levels of arrays.
@@ -45,7 +44,7 @@ def encode_state(state: Lattice) -> bytes:
     return encode((_kind(state), _body(state)), depth_max=_DEPTH_MAX)
 
 
-def decode_state(data: bytes, like: L, *, size_max: int = STATE_BYTES_MAX) -> L:
+def decode_state[L: Lattice](data: bytes, like: L, *, size_max: int = STATE_BYTES_MAX) -> L:
     """
     Decode untrusted *data* as a state of the same lattice as *like*.
 

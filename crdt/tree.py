@@ -23,27 +23,24 @@ Differs: batches; late births (the proof needs them first, so the result is comp
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from crdt.ancestry import Ancestry
 from crdt.classes import define, field, frozen
 from crdt.errors import BirthConflictError
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from collections.abc import Set as AbstractSet
-
 __all__ = ["MovableTree", "Move", "MoveKey"]
 
 # Totally ordered and unique per move, such as (stamp, author, sequence, entry id, index).
-MoveKey: TypeAlias = tuple[Any, ...]
+type MoveKey = tuple[Any, ...]
 #: The type of node ids: `bytes`, or a `NewType` of it.
-Id = TypeVar("Id", bound=bytes)
 
 
 @frozen
-class Move(Generic[Id]):
+class Move[Id: bytes]:
     """Moves *child* under *parent*. *key* orders all moves; *meta* is the place among siblings."""
 
     key: MoveKey
@@ -62,7 +59,7 @@ _FEW: Final = 8
 
 
 @define(eq=False)
-class MovableTree(Generic[Id]):
+class MovableTree[Id: bytes]:
     """
     Birth edges, a log of moves sorted by key, and the resulting tree.
 

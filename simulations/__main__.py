@@ -49,7 +49,7 @@ def run(arguments: Sequence[str]) -> None:
     except click.ClickException as error:
         error.show()
         sys.exit(UsageError.exit_code)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         sys.exit(LocalError.exit_code)
 

@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryFile
 from textwrap import wrap
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import click
@@ -39,7 +39,6 @@ def _format_group(group: str) -> list[str]:
     return [f"  {group if at == 0 else '':<12}{line}" for at, line in enumerate(lines)]
 
 
-F = TypeVar("F", bound=Callable[..., Any])
 NODES_MAX: Final = 10_000
 RUNS_MAX: Final = 100_000
 MINUTES_MAX: Final = 60.0 * 24 * 7
@@ -175,7 +174,7 @@ class Request:
     pace: float = 1.0
 
 
-def options(function: F) -> F:
+def options[F: Callable[..., Any]](function: F) -> F:
     """Add the argument and options of a simulation to a click command."""
     for add in reversed(_OPTIONS):
         function = add(function)

@@ -119,7 +119,7 @@ def load(path: Path, source: str) -> dict[str, Any]:
     """
     try:
         tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         tally = {}
     if tally.get("schema_version") != SCHEMA_VERSION or tally.get("source") != source:
         return {

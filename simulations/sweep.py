@@ -11,11 +11,8 @@ import multiprocessing
 import os
 import signal
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 from simulations.run import Plan
-
-T = TypeVar("T")
 
 #: Runs per worker process before it is replaced, to limit the effect of leaks.
 RUNS_PER_PROCESS_MAX = 50
@@ -30,7 +27,7 @@ def cores() -> int:
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
-def sweep(
+def sweep[T](
     run: Callable[[Plan], T], plans: Iterable[Plan], *, jobs: int = 1, cluster: str = ""
 ) -> Iterator[T]:
     """
@@ -58,7 +55,7 @@ def sweep(
             yield from pool.imap_unordered(run, plans)
 
 
-def _on_cluster(run: Callable[[Plan], T], plans: Iterable[Plan], address: str) -> Iterator[T]:
+def _on_cluster[T](run: Callable[[Plan], T], plans: Iterable[Plan], address: str) -> Iterator[T]:
     try:
         from distributed import Client, as_completed  # noqa: PLC0415 - an extra, and heavy
     except ImportError as error:

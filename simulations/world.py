@@ -18,7 +18,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
 from struct import Struct
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from attrs import define, evolve, field
 
@@ -54,7 +54,6 @@ SECOND_US: Final = 1_000_000
 
 Action = Callable[..., object]
 Groups = Collection[int]
-_W = TypeVar("_W", bound=Watcher)
 _PREFIX: Final = Struct("<QIH")
 
 
@@ -135,11 +134,11 @@ class World:
         self.decoder = SharedDecoder(SCHEMES[self.signatures]())
         self.doctor = Doctor(self)
 
-    def one(self, kind: Callable[[World], _W]) -> _W:
+    def one[W: Watcher](self, kind: Callable[[World], W]) -> W:
         """Return the world's only watcher of a class, which the first call adds."""
         for watcher in self.watch.watchers:
             if type(watcher) is kind:
-                return cast("_W", watcher)
+                return cast("W", watcher)
         self.watch.add(added := kind(self))
         return added
 

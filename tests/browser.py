@@ -7,11 +7,10 @@ import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
-T = TypeVar("T")
 #: Selenium's driver and element; the package is imported only when a test needs it.
 Browser = Any
 Element = Any
@@ -168,7 +167,7 @@ class Page:
     def wait_for(self, title: str, column: str) -> None:
         self.until(lambda: self.column(title) == column, f"{title!r} in {column}")
 
-    def until(self, found: Callable[[], T], what: str) -> T:
+    def until[T](self, found: Callable[[], T], what: str) -> T:
         """Wait until *found* returns a true value, and return it."""
         errors = pytest.importorskip("selenium.common.exceptions")
         end = time.monotonic() + WAIT_S_MAX

@@ -79,7 +79,7 @@ def _seed_of_commit(root: Path) -> int:
     try:
         words = ["git", "rev-parse", "HEAD"]
         commit = subprocess.check_output(words, cwd=root, stderr=subprocess.DEVNULL)
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         return 0
     return int(commit[:8], 16)
 

@@ -158,7 +158,7 @@ def test_every_name_in_the_python_reference_exists() -> None:
         if not path.with_suffix(".py").exists() and not (path / "__init__.py").exists():
             source = ROOT.joinpath(*package.split(".")).with_suffix(".py").read_text()
             nodes = ast.parse(source).body
-            aliases = {ast.unparse(it.target) for it in nodes if isinstance(it, ast.AnnAssign)}
+            aliases = {it.name.id for it in nodes if isinstance(it, ast.TypeAlias)}
             assert attribute in {getattr(node, "name", None) for node in nodes} | aliases, target
 
 
@@ -168,9 +168,7 @@ def test_the_python_reference_has_exactly_the_public_names() -> None:
     packages = map(importlib.import_module, ("mesh", "mesh.testing"))
     assert documented == {name for package in packages for name in package.__all__}
     assert documented == set(worknode_mesh.__all__) - {"main"}
-    named = documented - {"JsonValue"}  # A type alias does not know its name.
-    assert {getattr(worknode_mesh, name).__name__ for name in named} == named
-    assert worknode_mesh.JsonValue is importlib.import_module("mesh").JsonValue
+    assert {getattr(worknode_mesh, name).__name__ for name in documented} == documented
 
 
 @pytest.mark.parametrize(("name", "header"), [("Session", "`m`"), ("Task", "`task`")])

@@ -1,4 +1,4 @@
-"""Tests of other folders, run once more under the settings of a Mac and on the newest Python."""
+"""Tests of other folders, run once more under the settings of a Mac."""
 
 from __future__ import annotations
 
@@ -11,8 +11,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-#: `make newest-python` installs it.
-NEWEST = Path(sys.prefix, "newest/bin/python")
 SDK = ("tests/mesh/api/sdk",)
 #: One test of each operation that moves a database.
 MOVES = (
@@ -40,10 +38,11 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(3_600)]
 
 @pytest.fixture
 def passes(tmp_path_factory):
-    def run(tests, *, python=sys.executable, before=":", **variables):
+    def run(tests, *, before=":", **variables):
         # Short, since the tests put sockets there.
         options = ("-q", "-p", "no:cacheprovider", "--basetemp", tmp_path_factory.mktemp("t"))
-        argv = ("sh", "-ec", f'{before}; exec "$@"', "sh", python, "-m", "pytest", *options, *tests)
+        argv = ("sh", "-ec", f'{before}; exec "$@"', "sh", sys.executable, "-m", "pytest")
+        argv += (*options, *tests)
         inherited = {name: value for name, value in os.environ.items() if "PYTEST" not in name}
         done = subprocess.run(
             argv, cwd=ROOT, env=inherited | variables, capture_output=True, text=True, check=False
@@ -78,14 +77,3 @@ def test_storage_works_with_apples_sqlite(passes, apples_sqlite, tests):
 def test_the_sdk_works_with_256_open_files(passes):
     # This lowers the hard limit too, so raising the soft one does not help.
     passes(SDK, before="ulimit -n 256")
-
-
-@pytest.mark.slow
-def test_the_sdk_works_on_the_newest_python(passes):
-    if not NEWEST.exists():
-        pytest.skip("needs `make newest-python`")
-    # Hypothesis misreads that Python's reference counts, and warns of its own generator.
-    passes(
-        (*SDK, "tests/mesh/testing", "-W", "ignore:It looks like `register_random` was passed"),
-        python=NEWEST,
-    )

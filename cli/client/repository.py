@@ -46,7 +46,7 @@ def first_line(path: str) -> str:
     try:
         with open(path, encoding="utf-8") as file:  # noqa: PTH123 - as above
             return file.readline(4096).strip()
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return ""
 
 

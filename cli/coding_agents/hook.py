@@ -117,7 +117,7 @@ def _read_event() -> Mapping[str, Any]:
             chunks.append(data)
             size += len(data)
         found = json.loads(b"".join(chunks))
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return {}
     return found if isinstance(found, dict) else {}
 

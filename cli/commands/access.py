@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cli.app import App
 from cli.commands.join import delete_node_files
@@ -16,8 +16,6 @@ from mesh.core.errors import LocalError, MeshError, NotFound, Unknown, UsageErro
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 from mesh.storage.erase import delete_remains
-
-_Result = TypeVar("_Result")
 
 #: Time allowed for the response, beyond the wait for another member.
 _SLACK_S: Final = 10.0
@@ -60,13 +58,13 @@ def adopt(app: App, operation: Operation, args: dict[str, Any]) -> int:
     return run_confirmed(app, operation, args, preview=access.adopt_preview, done=access.adopt)
 
 
-def run_confirmed(
+def run_confirmed[Result](
     app: App,
     operation: Operation,
     args: dict[str, Any],
     *,
-    preview: Callable[[_Result], str],
-    done: Callable[[_Result], str],
+    preview: Callable[[Result], str],
+    done: Callable[[Result], str],
     then: Callable[[], None] | None = None,
     ask: Callable[[dict[str, Any]], None] | None = None,
     timeout_s: float | None = None,

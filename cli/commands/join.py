@@ -111,7 +111,7 @@ def join(
     while True:
         try:
             _join(app, tickets.pop(), name or host_name(), options, timeout, foreground=foreground)
-        except (Denied, OtherTicket):
+        except Denied, OtherTicket:
             if not tickets:
                 raise
         else:
@@ -173,7 +173,7 @@ def _join(
     except HomeInUse as error:
         hint = f"if `mesh peers` lists a member, this machine has joined; otherwise {error.hint}"
         raise HomeInUse(error.message, hint=hint) from error
-    except (CapabilityError, Denied, Precondition):
+    except CapabilityError, Denied, Precondition:
         if not home_existed:
             delete_node_files(home, existing)
         raise

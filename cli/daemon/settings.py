@@ -273,7 +273,7 @@ def _write_file(
 
     try:
         document = tomlkit.parse(file_text(path))
-    except (FileNotFoundError, UsageError, TOMLKitError):
+    except FileNotFoundError, UsageError, TOMLKitError:
         document = tomlkit.document()
         document.add(tomlkit.comment(header))
     for name in [name for name in document if name not in values]:

@@ -54,7 +54,7 @@ class Machine:
             self.pid = int((self.home / "node.lock").read_text())
         try:
             return json.loads(run.stdout)["data"]
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise DemoFailed(
                 f"`mesh {arguments[0]}` failed on {self.name}: {run.stderr.strip()}"
             ) from None

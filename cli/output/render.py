@@ -75,7 +75,7 @@ def terminal_width() -> int:
     try:
         descriptor = 1 if sys.__stdout__ is None else sys.__stdout__.fileno()
         return os.get_terminal_size(descriptor).columns or sys.maxsize
-    except (ValueError, OSError):
+    except ValueError, OSError:
         # There is no terminal, as in `mesh history X | grep`: nothing is cut.
         return sys.maxsize
 

@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
 from mesh.core.address_forms import Address, read_listen, read_loopback, read_peer
 
-_T = TypeVar("_T")
 
-
-class ReaderType(click.ParamType[_T]):
+class ReaderType[T](click.ParamType[T]):
     """A click type for a function that reads a value, or raises ValueError."""
 
-    def __init__(self, name: str, read: Callable[[object], _T]) -> None:
+    def __init__(self, name: str, read: Callable[[object], T]) -> None:
         self.name = name
         self._read = read
 
-    def convert(
-        self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> _T:
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> T:
         try:
             return self._read(value)
         except ValueError as error:

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from attrs import fields_dict, frozen
@@ -40,7 +40,6 @@ from mesh.worknode.text import parse_duration
 STALL_S_DEFAULT: Final = 1_800
 
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 _OPTIONS: Final[tuple[Callable[[Any], Any], ...]] = (
     setting_options(Group.AGENTS),
     click.option(
@@ -68,7 +67,7 @@ _OPTIONS: Final[tuple[Callable[[Any], Any], ...]] = (
 )
 
 
-def agent_options(command: _Command) -> _Command:
+def agent_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the click options for coding agents, such as --agent and --model, to *command*."""
     for option in reversed(_OPTIONS):
         command = option(command)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from attrs import evolve
@@ -18,7 +18,6 @@ from mesh.worker.project.table import ROWS, SETTINGS
 _SETTINGS: Final = "mesh.settings"
 #: The options that limit what a worker takes, or what its agents may do.
 _LIMITS: Final = ("under", "trust", "wrap")
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
 class SettingOption(click.Option):
@@ -52,7 +51,7 @@ def clone_settings(context: click.Context | None = None) -> CloneSettings:
     return settings
 
 
-def setting_option(name: str) -> Callable[[_Command], _Command]:
+def setting_option[Command: Callable[..., Any]](name: str) -> Callable[[Command], Command]:
     """Return a decorator that adds the option of the setting *name*."""
     setting = SETTINGS[name]
     flag = str(setting.flag)
@@ -76,10 +75,12 @@ def setting_option(name: str) -> Callable[[_Command], _Command]:
     return click.option(flag, parameter, cls=SettingOption, setting=setting, help=text, **details)
 
 
-def setting_options(group: Group, *, is_lander: bool = False) -> Callable[[_Command], _Command]:
+def setting_options[Command: Callable[..., Any]](
+    group: Group, *, is_lander: bool = False
+) -> Callable[[Command], Command]:
     """Return a decorator that adds the options of *group*; for `mesh land`, if *is_lander*."""
 
-    def add(command: _Command) -> _Command:
+    def add(command: Command) -> Command:
         for row in reversed(ROWS):
             if row.group is group and row.flag and (row.is_for_landers or not is_lander):
                 command = setting_option(row.name)(command)
@@ -88,10 +89,10 @@ def setting_options(group: Group, *, is_lander: bool = False) -> Callable[[_Comm
     return add
 
 
-def section(title: Group | str) -> Callable[[_Command], _Command]:
+def section[Command: Callable[..., Any]](title: Group | str) -> Callable[[Command], Command]:
     """Return a decorator that lists the options below it, up to the next section, under *title*."""
 
-    def mark(command: _Command) -> _Command:
+    def mark(command: Command) -> Command:
         for option in vars(command)["__click_params__"]:
             vars(option).setdefault("section", title.value if isinstance(title, Group) else title)
         return command

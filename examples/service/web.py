@@ -39,7 +39,7 @@ async def find(m: mesh.Session, task: str) -> mesh.Worknode:
     """Return a review. A real service also checks that the task is its caller's."""
     try:
         found = await m.show(task)
-    except (mesh.NotFound, mesh.UsageError):
+    except mesh.NotFound, mesh.UsageError:
         raise HTTPException(404) from None
     if found.get("handler") != review.name:
         raise HTTPException(404)

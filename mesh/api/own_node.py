@@ -329,7 +329,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
                 await report_relays(node, plan.timeout_s)
             node.state.link.start(partial(watch_connections, needs_peer=not plan.on_founded), node)
             yield node
-    except (Denied, Precondition):
+    except Denied, Precondition:
         if is_new and is_own_folder:
             (plan.home / _GITIGNORE).unlink(missing_ok=True)
         if is_new:

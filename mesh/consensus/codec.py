@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import cache
 from operator import attrgetter
-from typing import Any, Final, get_args, get_origin, get_type_hints
+from typing import Any, Final, TypeAliasType, get_args, get_origin, get_type_hints
 
 from attrs import fields, has
 
@@ -59,6 +59,8 @@ def _writer(kind: Any) -> Callable[[Any], Any]:
 @cache
 def _reader(kind: Any) -> Callable[[Value], Any]:
     """Build and cache the function that validates decoded data and converts it to *kind*."""
+    if isinstance(kind, TypeAliasType):
+        return _reader(kind.__value__)
     if has(kind):
         return _message(kind)
     if get_origin(kind) is tuple:

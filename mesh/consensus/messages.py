@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias, get_args
+from typing import Final, get_args
 
 from capability.form import Value, array
 from capability.ids import NodeKey, WorknodeId
@@ -102,8 +102,8 @@ class Forwarded:
     payload: bytes
 
 
-Request: TypeAlias = ClaimRequest | ChangeRequest | HandoverRequest
-VoterMessage: TypeAlias = Request | Response | OutcomeSignature | Suspend | RaftMessage | Forwarded
+Request = ClaimRequest | ChangeRequest | HandoverRequest
+VoterMessage = Request | Response | OutcomeSignature | Suspend | RaftMessage | Forwarded
 #: A class's position is its number on the wire.
 KINDS: Final[tuple[type, ...]] = (
     *(ClaimRequest, Response, OutcomeSignature, Suspend),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import fields
 
@@ -47,7 +47,7 @@ STATE_ITEMS_MAX: Final = CLAIMS_MAX + HANDOVERS_MAX + REGISTERS_MAX + EVICTED_MA
 #: Parsed commands cached between being persisted and being committed.
 COMMANDS_MAX: Final = 64
 
-Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
+type Signatures = tuple[tuple[NodeKey, bytes], ...]
 
 
 @frozen
@@ -82,7 +82,7 @@ def _read(command: bytes) -> Claim | HandoverCommand | Change | None:
             handover: HandoverCommand = read(value, HandoverCommand)
             return handover
         return claim_of(value)
-    except (FormError, CodecError):
+    except FormError, CodecError:
         return None
 
 

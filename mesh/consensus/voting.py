@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import evolve
 
@@ -75,7 +75,7 @@ META_VOTING: Final = "voting"
 #: The key in the hello's extensions by which such a node tells its peers.
 EXT_ABSTAINS: Final = 2
 
-DecisionInput: TypeAlias = Decide | DecideValue | PassOn
+DecisionInput = Decide | DecideValue | PassOn
 
 #: Requesters whose forwarding voter is remembered. Equal to the number of nodes that a mesh can
 #: know.
@@ -126,7 +126,7 @@ class Router:
         """Decode a consensus message relayed by *sender*, and note the route; None if invalid."""
         try:
             message = read_tagged(decode(forwarded.payload, size_max=MESSAGE_BYTES_MAX), KINDS)
-        except (FormError, CodecError):
+        except FormError, CodecError:
             return None
         if not isinstance(message, Request | Response):
             return None
@@ -308,7 +308,7 @@ class Voting:
                 rng=self.random,
                 now_ms=since_ms,
             )
-        except (FormError, CodecError):
+        except FormError, CodecError:
             # A voter that has lost its votes must never vote again.
             return None
         group.used_ms = now.mono_ms

@@ -7,13 +7,9 @@ A dictionary keeps its keys in the order of insertion, so its first key is its o
 from __future__ import annotations
 
 from itertools import islice
-from typing import TypeVar
-
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 
 
-def drop_oldest(table: dict[_Key, _Value], size_max: int) -> None:
+def drop_oldest[Key, Value](table: dict[Key, Value], size_max: int) -> None:
     """Remove the oldest keys until at most *size_max* are left."""
     if len(table) > size_max:
         # One pass: each `iter` has to skip the places of all keys that were removed before.
@@ -21,7 +17,7 @@ def drop_oldest(table: dict[_Key, _Value], size_max: int) -> None:
             del table[key]
 
 
-def put_newest(table: dict[_Key, _Value], key: _Key, value: _Value, size_max: int) -> None:
+def put_newest[Key, Value](table: dict[Key, Value], key: Key, value: Value, size_max: int) -> None:
     """Set *key* and make it the newest, even if it was present. Then apply the bound."""
     table.pop(key, None)
     table[key] = value

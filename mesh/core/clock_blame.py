@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
 from enum import Enum, auto
-from typing import TypeVar
 
 from mesh.core.limits import SKEW_MS_MAX
-
-_Peer = TypeVar("_Peer", bound=Hashable)
 
 
 class Blame(Enum):
@@ -22,7 +19,7 @@ class Blame(Enum):
     UNKNOWN = auto()
 
 
-def blame_clocks(skews_ms: Mapping[_Peer, int]) -> tuple[Blame, dict[_Peer, int]]:
+def blame_clocks[Peer: Hashable](skews_ms: Mapping[Peer, int]) -> tuple[Blame, dict[Peer, int]]:
     """Return who is to blame, and the skews that show it: the majority's, or all that are large."""
     ahead = {peer: ms for peer, ms in skews_ms.items() if ms > SKEW_MS_MAX}
     behind = {peer: ms for peer, ms in skews_ms.items() if ms < -SKEW_MS_MAX}

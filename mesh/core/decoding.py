@@ -45,7 +45,7 @@ def decode_text(
         raise UsageError(
             f"{origin}, line {last_line(before)}: the text is not {name}", hint=hint
         ) from None
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise UsageError(
             f"{encoding!r:.40} is not an encoding of text",
             hint="use a name such as windows-1252, shift_jis or utf-16-le",

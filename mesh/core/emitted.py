@@ -137,7 +137,7 @@ def stand_in(mark: Mark, result: str) -> object:
             return value
         strings = list(_strings_in(value))
         return "".join(strings[number] for number in mark.pieces)
-    except (ValueError, IndexError, RecursionError):  # A redaction can have changed the record.
+    except ValueError, IndexError, RecursionError:  # A redaction can have changed the record.
         return None
 
 

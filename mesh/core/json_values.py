@@ -64,7 +64,7 @@ def value_or_text(text: str | None) -> Any:
         return None
     try:
         return json.loads(text, parse_constant=_finite, parse_float=_finite)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

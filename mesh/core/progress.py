@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 #: Entries between two reports: about half a second of work.
 REPORT_EVERY: Final = 4_096
 
-T = TypeVar("T")
 Report = Callable[[str], None]
 
 _REPORTER: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
@@ -52,7 +51,7 @@ def report_progress(message: str) -> None:
         report(message)
 
 
-def with_progress(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
+def with_progress[T](what: str, entries: Iterable[T], total: int) -> Iterator[T]:
     """Yield *entries*, reporting progress towards *total* under the label *what*."""
     for done, entry in enumerate(entries, 1):
         yield entry

@@ -49,7 +49,7 @@ class Hints:
         try:
             stored = decode(reader.meta(META_DIALLED) or b"", size_max=PEER_BYTES_MAX)
             dialled = tuple(map(read_address, array(stored, "addresses", most=DIALLED_MAX)))
-        except (CodecError, FormError):
+        except CodecError, FormError:
             dialled = ()
         return cls(founder, membership, dialled)
 

@@ -40,7 +40,7 @@ Differs: One tree per author instead of a shared one, which halves the hops when
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey
@@ -71,10 +71,10 @@ from mesh.gossip.tree import Lane, Link, LinkPush, haves
 
 __all__ = ["Broadcast", "LinkPush", "Position", "TreeMessage"]
 
-TreeMessage: TypeAlias = Have | Graft | Prune
+TreeMessage = Have | Graft | Prune
 
 #: author, lane, seq
-Position: TypeAlias = tuple[NodeKey, int, int]
+type Position = tuple[NodeKey, int, int]
 
 
 @statically_frozen

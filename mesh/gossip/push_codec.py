@@ -7,8 +7,6 @@ are flat: three small integers per lane once its author has a number on the link
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from capability.errors import FormError
 from capability.form import array, ascending, binary, fixed, record, unsigned
 from capability.ids import NodeKey
@@ -25,7 +23,7 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Prune, Push
 
-Fields: TypeAlias = tuple[Value, ...]
+type Fields = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
@@ -80,7 +78,7 @@ def read_have(fields: Fields) -> Have:
         raise FormError(
             f"an announcement needs three integers for each log, but has {len(items)} in total"
         )
-    have_items = tuple(map(_read_have_item, items[::3], items[1::3], items[2::3]))
+    have_items = tuple(map(_read_have_item, items[::3], items[1::3], items[2::3], strict=False))
     ascending((2 * item.number + item.lane for item in have_items), "have")
     return Have(unsigned(first, "first", most=most), keys, have_items)
 

@@ -250,6 +250,6 @@ def decode_target(node: NodeKey, data: bytes, order: int) -> Target | None:
             host, port, at = record(item, 3, "address")
             where = (text(host, "host", most=HOST_BYTES_MAX), unsigned(port, "port", most=65_535))
             target.add(where, unsigned(at, "success"))
-    except (CodecError, FormError):
+    except CodecError, FormError:
         return None
     return target

@@ -94,7 +94,7 @@ class AgentRun:
         try:
             with self._running_a_tool():
                 return await self.step(name, work)
-        except (Exception, Halted):
+        except Exception, Halted:
             # The framework would cancel them, perhaps between a payment and its record.
             with anyio.move_on_after(SIBLINGS_S_MAX):
                 while self.label in _running_tools:  # noqa: ASYNC110 - rare

@@ -15,7 +15,7 @@ import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -40,8 +40,6 @@ from mesh.storage.transaction import Transaction
 #: How often to check whether the whole log has arrived. An estimate.
 POLL_S: Final = 0.5
 _RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.bootstrap_checks import main; main()"
-
-E = TypeVar("E")
 
 
 class _Replaced(Exception):
@@ -154,7 +152,7 @@ def _copy_database(store: SqliteStore, folder: Path) -> Path:
     return copy
 
 
-def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
+def load_bootstrapped[E](store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
     """
     Call *load* for a node whose bootstrap data is not verified yet.
 

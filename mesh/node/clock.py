@@ -6,13 +6,13 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
 from mesh.core.inputs import Now
 
-Clock: TypeAlias = Callable[[], Now]
+type Clock = Callable[[], Now]
 
 #: For tests: milliseconds to add to the wall clock in this process.
 OFFSET_VARIABLE: Final = "MESH_TEST_CLOCK_OFFSET_MS"

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Awaitable, Callable
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -30,7 +30,7 @@ class _Job:
     error: BaseException | None = None
 
 
-_Jobs: TypeAlias = "SimpleQueue[_Job | None]"
+type _Jobs = SimpleQueue[_Job | None]
 _NAME: Final = "commits"
 
 

@@ -18,7 +18,7 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from copy import copy
-from typing import Any, Final, Generic, Protocol, TypeVar, assert_never
+from typing import Any, Final, Protocol, assert_never
 
 import trio
 
@@ -86,8 +86,6 @@ _TRIAL_KEY: Final = "trial"
 #: Maximum number of discovered addresses kept for replaying to a rebuilt engine.
 HINTS_MAX: Final = 256
 
-E = TypeVar("E", bound=EnginePort)
-
 
 class LinkTable(Protocol):
     """The operations on peer connections (links) that the node's main loop needs."""
@@ -140,7 +138,7 @@ class _Turn:
 
 
 @define(eq=False)
-class Driver(Generic[E]):
+class Driver[E: EnginePort]:
     """
     The node's main loop, which runs its I/O-free state machine (engine) against real I/O.
 

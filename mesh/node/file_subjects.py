@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterable
 from enum import IntEnum
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from mesh.replica.replica import Replica
@@ -33,7 +33,7 @@ _RUN: Final = struct.Struct(">16s32sQ")
 _STATE: Final = struct.Struct(">BQ")
 
 #: A file or its bytes, the files of a pack, or nothing.
-Content: TypeAlias = Path | bytes | list[Path | bytes | None] | None
+type Content = Path | bytes | list[Path | bytes | None] | None
 
 
 class LogState(IntEnum):
@@ -82,7 +82,7 @@ def parse_log_state(data: bytes) -> tuple[LogState, int]:
     try:
         state, size = _STATE.unpack(data)
         return (LogState(state), size) if size < 1 << 62 else (LogState.MISSING, 0)
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return LogState.MISSING, 0
 
 

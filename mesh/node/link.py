@@ -12,7 +12,7 @@ import math
 import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import trio
 from attrs import Factory
@@ -71,7 +71,7 @@ PINGS_MAX: Final = 64
 #: Maximum length of a displayed or logged close reason, which may include a peer's text.
 REASON_CHARACTERS_MAX: Final = 160
 
-Put: TypeAlias = Callable[[Input], Awaitable[None]]
+type Put = Callable[[Input], Awaitable[None]]
 
 _HEARTBEAT_S: Final = HEARTBEAT_MS / 1000
 _SILENCE_S: Final = KEEPALIVE_TIMEOUT_MS / 1000

@@ -142,9 +142,7 @@ class PrunedFiles:
                 batch = [unused.pop() for _ in range(min(_BATCH, len(unused)))]
                 await trio.to_thread.run_sync(self._remove, batch)
 
-    def _discard_used(
-        self, digests: set[bytes], items: Iterable[WorknodeId]
-    ) -> Generator[None, None, None]:
+    def _discard_used(self, digests: set[bytes], items: Iterable[WorknodeId]) -> Generator[None]:
         for item in items:
             if (record := file_record(self._replica.store, item)) and not record.is_deleted:
                 digests.discard(record.digest)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -41,7 +41,6 @@ from mesh.storage.index_file import delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
 from mesh.worknode.redaction import redacted_texts
 
-_T = TypeVar("_T")
 #: The new database leaves this much of the disk to the one in use: twice its write-ahead log.
 RESERVE_BYTES: Final = 8 * 1024 * 1024
 #: How long the swap waits for a backup or another program to close the database. A guess.
@@ -123,7 +122,7 @@ class Pruner:
             raise storage_error(error) from error
         return pruning
 
-    async def work(self, steps: Generator[Wanted | None, Any, _T]) -> _T:
+    async def work[T](self, steps: Generator[Wanted | None, Any, T]) -> T:
         """Run *steps* in slices, each on durable state, and fetch what they want from a peer."""
         return await in_slices(self.driver, steps)
 

@@ -11,7 +11,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Effect, Persist
@@ -54,11 +54,8 @@ class ReplayStore(StorePort, Protocol):
         """Close the database file."""
 
 
-S = TypeVar("S", bound=ReplayStore)
-
-
 @define(eq=False)
-class Replayer(Generic[S]):
+class Replayer[S: ReplayStore]:
     """
     Reruns a node's recorded inputs on a freshly loaded state machine, and compares the results.
 
@@ -161,7 +158,7 @@ def _input(item: object) -> Input:
     return item  # type: ignore[return-value]  # `restore` made it, of a known class
 
 
-def replay_with(
+def replay_with[S: ReplayStore](
     folder: Path,
     *,
     open_store: Callable[[Path], S],

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Any, TypeVar
-
-_Service = TypeVar("_Service")
+from typing import Any
 
 
 class Services:
@@ -29,7 +27,7 @@ class Services:
         """Run the registered shutdown callbacks, in reverse order of registration."""
         self._closing.close()
 
-    def add(self, service: _Service) -> _Service:
+    def add[Service](self, service: Service) -> Service:
         """Register *service*, replacing any other of its class, and return it."""
         self._by_class[type(service)] = service
         return service
@@ -38,11 +36,13 @@ class Services:
         """Unregister the node's service object of class *cls*, if there is one."""
         self._by_class.pop(cls, None)
 
-    def find(self, cls: type[_Service]) -> _Service | None:
+    def find[Service](self, cls: type[Service]) -> Service | None:
         """Return the service of this class, or None if it has not been started."""
         return self._by_class.get(cls)
 
-    def get(self, cls: type[_Service], create: Callable[[], _Service] | None = None) -> _Service:
+    def get[Service](
+        self, cls: type[Service], create: Callable[[], Service] | None = None
+    ) -> Service:
         """Return the service of this class, created on first use by *create* or by `cls()`."""
-        service: _Service | None = self._by_class.get(cls)
+        service: Service | None = self._by_class.get(cls)
         return self.add((create or cls)()) if service is None else service

@@ -247,7 +247,7 @@ def read_inviters(chain: bytes | None) -> tuple[NodeKey, ...]:
     try:
         grants = [it for it in map(decode_entry, read_chain(chain)) if it.header.kind == KIND_GRANT]
         return tuple(it.header.author for it in grants if decode_grant(it.body).akind == JOIN)
-    except (CapabilityError, CodecError):
+    except CapabilityError, CodecError:
         # These are only hints, like the addresses.
         return ()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from functools import partial
 from time import perf_counter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -15,7 +15,6 @@ from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
 from mesh.replica.state.entry_store import EntryStore
 
-_T = TypeVar("_T")
 #: How long the work runs before the node gets a turn. No shorter than a batch, so that the rewrite
 #: gains on a busy node's log.
 SLICE_S: Final = 0.05
@@ -23,13 +22,13 @@ SLICE_S: Final = 0.05
 _TURNS_MAX: Final = 16
 
 
-async def in_slices(
+async def in_slices[T](
     driver: Driver[Engine],
-    steps: Generator[Wanted | None, Any, _T],
+    steps: Generator[Wanted | None, Any, T],
     *,
     entry_store: EntryStore | None = None,
     check: Callable[[], None] = lambda: None,
-) -> _T:
+) -> T:
     """
     Run *steps* in slices, each on durable state, and fetch what they want from a peer.
 
@@ -50,7 +49,7 @@ async def in_slices(
             while wanted is None and perf_counter() < until_s:
                 wanted = steps.send(None)
         except StopIteration as end:
-            result: _T = end.value
+            result: T = end.value
             return result
         answer = None if wanted is None else await driver.request(partial(FetchKept, wanted=wanted))
 

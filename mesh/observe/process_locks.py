@@ -80,7 +80,7 @@ def _lock(path: Path, process: Process) -> int | None:
     for _ in range(_TRIES_MAX):
         try:
             fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             time.sleep(_RETRY_S)
         except OSError:
             os.close(descriptor)

@@ -83,7 +83,7 @@ class _Masking:
         try:
             masked = mask(document := json.loads(text))
             return text if masked == document else json.dumps(masked)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return self._for_prose.mask(text)
 
     def prose(self, value: object) -> object:

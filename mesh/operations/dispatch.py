@@ -122,7 +122,7 @@ def _redirected(
     replica = context.node.replica
     try:
         named = resolve(replica, arguments["node"])
-    except (NotFound, UsageError):
+    except NotFound, UsageError:
         # Leave the error to the handler, which may refuse another argument first, or have a better
         # hint.
         return arguments

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -19,7 +19,6 @@ from mesh.core.errors import NotHereYet
 from mesh.node.first_sync import CatchingUp, receive_log
 from mesh.operations.context import Context
 
-Result = TypeVar("Result")
 #: By what the node is still doing: the function that finishes it.
 Missing = dict[str, Callable[[], Awaitable[None]]]
 
@@ -50,7 +49,7 @@ async def finish(missing: Missing) -> None:
         await work()
 
 
-async def exactly(
+async def exactly[Result](
     context: Context, compute: Callable[[], Result | Awaitable[Result]], *, only_reads: bool = False
 ) -> Result:
     """

@@ -7,16 +7,16 @@ A node reads a run's end from the log, and a worker from its `Attempt`. Both nam
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from mesh.core.workers import ClaimState
 from mesh.runs.attempt import Attempt
 from mesh.runs.outcomes import Outcome
 
 #: The label `outcome` of the metrics, and the `mesh.outcome` of a span.
-RunOutcome: TypeAlias = Literal["done", "failed", "waiting", "deferred", "stopped", "lost"]
+RunOutcome = Literal["done", "failed", "waiting", "deferred", "stopped", "lost"]
 #: Why a run has ended without a result of its task, and without using an attempt.
-EndCause: TypeAlias = Literal[
+EndCause = Literal[
     "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted", "split",
     "expired",
 ]  # fmt: skip

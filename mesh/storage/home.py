@@ -197,7 +197,7 @@ class Home:
         """
         try:
             self.key_path.lstat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             from mesh.storage.fscrypt import refuse_locked  # noqa: PLC0415 - see above
 
             refuse_locked(self.path)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import TypeVar, assert_never
+from typing import assert_never
 
 from capability.entry import Entry
 from capability.ids import NodeKey, WorknodeId
@@ -32,8 +32,6 @@ from mesh.core.records import (
     Record,
 )
 from mesh.storage.rules import events_kept_from
-
-Key = TypeVar("Key", str, NodeKey)
 
 
 class MemoryStore:
@@ -258,7 +256,7 @@ class MemoryStore:
         return list(islice(self._events, start, start + limit))
 
 
-def _put_or_delete(table: dict[Key, bytes], key: Key, value: bytes) -> None:
+def _put_or_delete[Key: (str, NodeKey)](table: dict[Key, bytes], key: Key, value: bytes) -> None:
     if value:
         table[key] = value
     else:

@@ -39,7 +39,7 @@ def _runs(column: Iterable[Value]) -> Value:
 
 
 def _expand_runs(runs: Any) -> Iterator[Value]:
-    return chain.from_iterable(map(repeat, *runs))
+    return chain.from_iterable(map(repeat, *runs, strict=False))
 
 
 def pack_events(events: Sequence[Event]) -> list[EventRow]:

@@ -245,7 +245,7 @@ def _read_chain(salvaged: Salvage) -> None:
         chain = decode(salvaged.meta.get("join_chain", b""), size_max=_CHAIN_BYTES_MAX)
         items = chain if isinstance(chain, tuple) else ()
         entries = [decode_entry(item) for item in items if isinstance(item, bytes)]
-    except (CapabilityError, CodecError):
+    except CapabilityError, CodecError:
         return
     known_ids = {entry.id for entry in salvaged.entries}
     salvaged.entries += [entry for entry in entries if entry.id not in known_ids]
@@ -259,7 +259,7 @@ def _entries(n: int, row: tuple[Any, ...]) -> tuple[list[Entry], int]:
         return ([], 1) if entry is None else ([entry], 0)
     try:
         return unpack_entries(data, last - n + 1), 0
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return [], last - n + 1
 
 

@@ -284,6 +284,9 @@ def _connect(path: Path) -> sqlite3.Connection:
         # SQLite's error quoted damaged names, which Python cannot decode.
         connection.close()
         raise damaged(path, "malformed database schema") from error
+    except sqlite3.Error:
+        connection.close()
+        raise
     return connection
 
 

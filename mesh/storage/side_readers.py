@@ -50,7 +50,7 @@ def stands_alone(path: Path) -> bool:
                 return False
             for leftover in (wal, wal.with_name(wal.name.removesuffix("-wal") + "-shm")):
                 leftover.unlink(missing_ok=True)
-    except (sqlite3.Error, OSError):
+    except sqlite3.Error, OSError:
         return False
     return True
 

@@ -93,5 +93,5 @@ def load(path: Path) -> SpoolEntry | None:
     """Read a task run's saved outcome; None if its worker died before writing all of it."""
     try:
         return SpoolEntry(**json.loads(path.read_bytes()))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None

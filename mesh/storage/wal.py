@@ -70,7 +70,7 @@ def _page_bytes(database: Path) -> int:
     try:
         with database.open("rb") as file:
             (size,) = struct.unpack(">H", file.read(18)[16:18])
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0
     assert isinstance(size, int)
     return _PAGE_MAX if size == 1 else size

@@ -140,7 +140,7 @@ def parse_status(text: bytes) -> WorkerStatus | None:
         fields = json.loads(text)
         status = WorkerStatus(*(fields[name] for name in WorkerStatus._fields))
         steps = tuple(RunningStep(*step) for step in status.steps)
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return None
     is_valid = _has_types(status, _STATUS_TYPES) and all(
         _has_types(it, _STEP_TYPES) for it in steps
@@ -152,4 +152,4 @@ def parse_status(text: bytes) -> WorkerStatus | None:
 
 
 def _has_types(values: tuple[object, ...], types: tuple[type | UnionType, ...]) -> bool:
-    return all(map(isinstance, values, types))
+    return all(map(isinstance, values, types, strict=False))

@@ -311,7 +311,7 @@ class Discovery:
             # In a flood some names are dropped; they will be announced again.
             try:
                 send.send_nowait(name)
-            except (trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError:
                 return
 
         def on_change(name: str, callback: Callable[[str], None]) -> None:

@@ -79,7 +79,7 @@ class Proxy:
                     return event.status_code
         except trio.TooSlowError:
             raise DialError(f"the proxy {self} got no answer from {target}") from None
-        except (h11.ProtocolError, trio.BrokenResourceError, UnicodeError):
+        except h11.ProtocolError, trio.BrokenResourceError, UnicodeError:
             pass
         raise Obstacle(
             f"{self} did not answer as an HTTP proxy", "correct HTTPS_PROXY", needs_restart=True

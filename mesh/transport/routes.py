@@ -13,7 +13,7 @@ import re
 import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import trio
 from attrs import evolve
@@ -41,8 +41,7 @@ COMMAND: Final = "dial_command"
 #: What a failed dial or handshake raises.
 DIAL_ERRORS: Final = (ChannelError, DialError, OSError, trio.BrokenResourceError)
 
-_T = TypeVar("_T")
-Greet = Callable[[trio.abc.Stream], Awaitable[_T]]
+type Greet[T] = Callable[[trio.abc.Stream], Awaitable[T]]
 
 
 @frozen
@@ -65,7 +64,7 @@ class Routes:
     _follows_ticket: bool = True
     _proxy_pauses: Pauses = field(factory=Pauses)
 
-    async def connect(self, address: Address, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T, str]:
+    async def connect[T](self, address: Address, greet: Greet[T]) -> tuple[trio.abc.Stream, T, str]:
         """
         Open a connection on which the handshake *greet* succeeds, or raise one of `DIAL_ERRORS`.
 
@@ -216,7 +215,7 @@ def _new_client(url: RelayUrl) -> RelayClient:
     return RelayClient(url)
 
 
-async def _greeted(stream: trio.abc.Stream, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T]:
+async def _greeted[T](stream: trio.abc.Stream, greet: Greet[T]) -> tuple[trio.abc.Stream, T]:
     try:
         return stream, await greet(stream)
     except BaseException:
@@ -224,7 +223,7 @@ async def _greeted(stream: trio.abc.Stream, greet: Greet[_T]) -> tuple[trio.abc.
         raise
 
 
-async def _through(login: Login, first: int, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T]:
+async def _through[T](login: Login, first: int, greet: Greet[T]) -> tuple[trio.abc.Stream, T]:
     """Dial a port on an SSH host, and its substitutes while something else holds it."""
     errors: list[Exception] = []
     for port in range(first, first + (PORTS_PER_NODE if first in RELAY_PORTS else 1)):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import heapq
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 
 #: A trigger and its subject item, if it has one.
-Item: TypeAlias = tuple[WorknodeId, WorknodeId]
+type Item = tuple[WorknodeId, WorknodeId]
 #: Stands in for the second id of an item. It is not None because items must be sortable.
 NO_WORKNODE: Final = WorknodeId(b"")
 

@@ -5,11 +5,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from mesh.worker.clock import Clock
-
-_T = TypeVar("_T")
 
 
 class Pool:
@@ -20,8 +17,8 @@ class Pool:
         self._on_end = on_end
         self._threads: list[threading.Thread] = []
 
-    def submit(self, function: Callable[[], _T]) -> Future[_T]:
-        future = Future[_T]()
+    def submit[T](self, function: Callable[[], T]) -> Future[T]:
+        future = Future[T]()
 
         def run() -> None:
             try:

@@ -19,7 +19,7 @@ from __future__ import annotations
 import hashlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -39,8 +39,6 @@ _BY_INPUT: Final = "_batches_by_input"
 _LEFT_OUT: Final = "_batch_left_out"
 _ID_START_CHARACTERS: Final = 12
 _KEY_CHARACTERS_MAX: Final = 200
-
-Entry = TypeVar("Entry")
 
 
 class Membership(NamedTuple):
@@ -148,7 +146,7 @@ def left_out(
     return {task for task in tasks if _id_start(task) in starts} if starts else set()
 
 
-def first_with_displaced(
+def first_with_displaced[Entry](
     entries: Iterable[Entry], limit: int, is_in_batch: Callable[[Entry], object]
 ) -> list[Entry]:
     """Return the first *limit* entries, and those that would be among them without the batches."""

@@ -62,7 +62,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
         raise _invalid_date(text)
     try:
         return parse_nanoseconds(text.strip()) // 1_000_000
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     try:
         now = datetime.fromtimestamp(now_ms / 1_000, zone)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from mesh.worknode.task_state import TaskState
 
@@ -18,7 +18,7 @@ QUESTION: Final = "_question"
 DELIVERED_ATTEMPTS: Final = "_delivered_attempts"
 
 #: The approval registers: a validator's verdict, a person's, and a decision to skip both.
-Verdict: TypeAlias = Literal["attested", "reviewed", "override"]
+type Verdict = Literal["attested", "reviewed", "override"]
 ATTESTED: Final = "attested"
 REVIEWED: Final = "reviewed"
 OVERRIDE: Final = "override"

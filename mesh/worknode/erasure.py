@@ -114,7 +114,7 @@ class ValueEraser:
 
 
 def _shared_length(one: Sequence[object], other: Sequence[object]) -> int:
-    return sum(takewhile(bool, map(eq, one, other)))
+    return sum(takewhile(bool, map(eq, one, other, strict=False)))
 
 
 def _sparing(text: str, clean: str, spared: int) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -19,8 +19,7 @@ from crdt.tree import MovableTree
 if TYPE_CHECKING:
     from mesh.worknode.store import Store
 
-_Value = TypeVar("_Value")
-Derive: TypeAlias = "Callable[[Store, WorknodeId], _Value]"
+type Derive[Value] = Callable[[Store, WorknodeId], Value]
 
 #: The items on all cached lines together: enough for ten thousand tenants.
 _ITEMS_MAX: Final = 65_536
@@ -75,7 +74,7 @@ class Inheritance:
         self._size = 0
 
 
-def per_parent(derive: Derive[_Value]) -> Derive[_Value]:
+def per_parent[Value](derive: Derive[Value]) -> Derive[Value]:
     """
     Cache a function of an item that has children.
 
@@ -83,7 +82,7 @@ def per_parent(derive: Derive[_Value]) -> Derive[_Value]:
     """
 
     @wraps(derive)
-    def cached(store: Store, parent: WorknodeId) -> _Value:
+    def cached(store: Store, parent: WorknodeId) -> Value:
         # Reading the tree applies queued moves, which may drop lines.
         tree = store.tree
         inheritance = store.inheritance
@@ -92,7 +91,7 @@ def per_parent(derive: Derive[_Value]) -> Derive[_Value]:
         known = inheritance.derived[parent]
         if derive not in known:
             known[derive] = derive(store, parent)
-        value: _Value = known[derive]
+        value: Value = known[derive]
         return value
 
     return cached

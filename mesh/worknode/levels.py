@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from heapq import nlargest
 from operator import itemgetter
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, Literal, get_args
 
 from capability.decision import Decision, verify_decision
 from capability.errors import FormError
@@ -27,7 +27,7 @@ from mesh.worknode.store import Store
 
 #: `local` is visible here at once and replicated in batches; `eventual` is replicated at once;
 #: `consensus` takes effect when voters have decided; `auto` chooses between the last two.
-LevelName: TypeAlias = Literal["local", "eventual", "consensus", "auto"]
+LevelName = Literal["local", "eventual", "consensus", "auto"]
 LEVELS: Final[tuple[LevelName, ...]] = get_args(LevelName)
 #: The level of a field that has no setting.
 DEFAULT_LEVEL: Final[LevelName] = "eventual"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from itertools import chain, groupby, islice, repeat
-from typing import Any, Final, TypeAlias, TypeVar, overload
+from typing import Any, Final, overload
 
 from capability.ids import WorknodeId
 from crdt.classes import define
@@ -28,11 +28,9 @@ _RECENT_MAX: Final = 16_384
 _DECODED_PAGES_MAX: Final = 64
 
 #: A parent and its number of consecutive children.
-Run: TypeAlias = tuple[WorknodeId, int]
+type Run = tuple[WorknodeId, int]
 #: The parents, key classes and keys of a page.
-Columns: TypeAlias = tuple[Sequence[Any], Sequence[Any], Sequence[Any]]
-
-Other = TypeVar("Other")
+type Columns = tuple[Sequence[Any], Sequence[Any], Sequence[Any]]
 
 
 @define(eq=False)
@@ -62,7 +60,9 @@ class OriginPage:
     ) -> OriginPage:
         """Build a page that uses the ids in *shared* instead of equal copies."""
         parents, counts = zip(*runs, strict=True)
-        return cls(nodes, tuple(map(shared.get, parents, parents)), array("h", counts), data)
+        return cls(
+            nodes, tuple(map(shared.get, parents, parents, strict=True)), array("h", counts), data
+        )
 
     def runs(self) -> tuple[Run, ...]:
         return tuple(zip(self.parents, self.counts, strict=True))
@@ -92,7 +92,7 @@ class OriginPage:
                 plain, size_max=len(plain), depth_max=2, length_max=PAGE_ORIGINS + 1
             )
             classes, keys = found
-            parents = [*chain.from_iterable(map(repeat, self.parents, self.counts))]
+            parents = [*chain.from_iterable(map(repeat, self.parents, self.counts, strict=True))]
             if not len(parents) == len(classes) == len(keys) == len(self.nodes):
                 raise ValueError(  # noqa: TRY301
                     f"a disk page has {len(keys)} creation records for {len(self.nodes)} item ids"
@@ -123,7 +123,7 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
     def get(self, node: WorknodeId, /) -> Origin | None: ...
 
     @overload
-    def get(self, node: WorknodeId, /, default: Other) -> Origin | Other: ...
+    def get[Other](self, node: WorknodeId, /, default: Other) -> Origin | Other: ...
 
     def get(self, node: WorknodeId, /, default: Any = None) -> Any:
         found = self._known.get(node, default)

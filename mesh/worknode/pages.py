@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from capability.ids import ID_BYTES, WORKNODE_BYTES, ZERO_ID, WorknodeId
 from crdt.classes import define, field
@@ -22,7 +22,6 @@ PAGE_RECORDS: Final = 256
 #: The limit for pages of any kind, including those that a peer sends.
 _SPLIT_MAX: Final = 4_096
 _HEAD: Final = itemgetter(0)
-_Id = TypeVar("_Id", bound=bytes)
 
 
 @define(eq=False)
@@ -100,7 +99,7 @@ class Page:
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
-def split_joined(joined: bytes, size: int) -> tuple[_Id, ...]:
+def split_joined[Id: bytes](joined: bytes, size: int) -> tuple[Id, ...]:
     """Split concatenated ids or hashes of *size* bytes each; ValueError if the length is wrong."""
     count, rest = divmod(len(joined), size)
     if rest or count > _SPLIT_MAX:

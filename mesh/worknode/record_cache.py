@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import compress, islice
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.errors import CrdtError
@@ -21,10 +21,6 @@ from mesh.core.errors import DamagedRecord
 from mesh.worknode.finished_tasks import FinishedTasks
 from mesh.worknode.pages import PAGE_RECORDS, Page, paged
 from mesh.worknode.record import EVICTED_MARK
-
-Record = TypeVar("Record")
-Part = TypeVar("Part")
-Packed = TypeVar("Packed", bytes, Page)
 
 #: The exceptions that decoding a damaged record can raise.
 _DECODE_ERRORS: Final = (
@@ -46,7 +42,7 @@ _RECENT_MAX: Final = 256
 _SHORT_PAGES_MAX: Final = 8
 
 
-class RecordCache(Generic[Record]):
+class RecordCache[Record]:
     """Records by item. To save memory, all but the recently changed ones are kept packed."""
 
     __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack", "finished")
@@ -95,7 +91,7 @@ class RecordCache(Generic[Record]):
             self._recent.pop(node, None)
         return record
 
-    def peek(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
+    def peek[Part](self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
         """Return what *part* decodes from a packed record; None if it is not packed."""
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
@@ -103,7 +99,9 @@ class RecordCache(Generic[Record]):
     def _open(self, node: WorknodeId, packed: bytes) -> Record:
         return self._read(node, packed, self._unpack)
 
-    def _read(self, node: WorknodeId, packed: Packed, read: Callable[[Packed], Part]) -> Part:
+    def _read[Packed: (bytes, Page), Part](
+        self, node: WorknodeId, packed: Packed, read: Callable[[Packed], Part]
+    ) -> Part:
         try:
             return read(packed)
         except _DECODE_ERRORS as error:

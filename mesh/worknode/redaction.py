@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from capability.ops import NS_CONFIG
 from crdt.cells import SET, CellKey, DotCell
@@ -17,7 +17,6 @@ from crdt.cells import SET, CellKey, DotCell
 if TYPE_CHECKING:
     from mesh.worknode.store import Store
 
-_Document = TypeVar("_Document")
 
 #: The root's set of pointers.
 REDACTIONS: Final[CellKey] = (NS_CONFIG, "_redactions", SET)
@@ -109,10 +108,10 @@ def with_derived_forms(secrets: Iterable[str]) -> list[str]:
     return sorted(unique, key=len, reverse=True)
 
 
-def redacted(replica: Redactable, value: _Document) -> _Document:
+def redacted[Document](replica: Redactable, value: Document) -> Document:
     """Return a JSON or field value with each redacted secret replaced by a placeholder."""
     secrets = secrets_of(replica)
-    result: _Document = replace_secrets(value, secrets) if secrets else value
+    result: Document = replace_secrets(value, secrets) if secrets else value
     return result
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
@@ -35,7 +35,7 @@ from mesh.worknode.tenants import swarm_of
 from mesh.worknode.text import TRASH_NAME, id_bytes
 from mesh.worknode.unfinished import sibling_key
 
-Normalizer: TypeAlias = Callable[[str], str]
+type Normalizer = Callable[[str], str]
 
 #: A shorter text is never taken for an id prefix.
 PREFIX_CHARACTERS_MIN: Final = 4

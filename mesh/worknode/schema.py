@@ -9,7 +9,7 @@ decides what this node writes, and under which name it shows a cell.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, TypeAlias, cast, get_args
+from typing import Final, Literal, cast, get_args
 
 from capability.ops import (
     NS_APPROVAL,
@@ -24,9 +24,9 @@ from capability.values import TAG_LIST, TAG_PAIRS, Value
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey
 from crdt.classes import frozen
 
-FieldType: TypeAlias = Literal["register", "multi", "set", "counter", "log"]
+FieldType = Literal["register", "multi", "set", "counter", "log"]
 #: `duration` is whole seconds, written as `2h` or `30m`; `comment` is a record with `text`.
-ValueType: TypeAlias = Literal[
+ValueType = Literal[
     "text", "int", "bool", "instant", "duration", "decimal", "node", "choice", "comment", "any"
 ]
 

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import filterfalse, repeat
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from capability.columns import Registers
 from capability.ids import TRASH, NodeKey, WorknodeId
@@ -76,7 +76,7 @@ PROGRESS: Final = (NS_WORK, "progress")
 RESTARTED: Final = (NS_PLAIN, "_restarted")
 
 #: One node's current progress: task → (stamp, percent).
-Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]
+type Reported = dict[WorknodeId, tuple[int, int]]
 
 
 class Finder(Protocol):

@@ -15,14 +15,14 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush, merge
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.task import end_of_rank, key_as_if_created
 
 #: A key in the backlog, and the task or tenant that has it.
-Ranked: TypeAlias = tuple[int, WorknodeId]
+type Ranked = tuple[int, WorknodeId]
 _TENANT_BITS: Final = 32
 
 
@@ -52,8 +52,8 @@ class Queued(NamedTuple):
 
 
 #: Picks from a tenant's queue the tasks to offer, each with the number of its round, from 0.
-Picker: TypeAlias = Callable[[Line, WorknodeId, Sequence[Ranked]], Iterable[tuple[int, Ranked]]]
-_Entry: TypeAlias = tuple[int, WorknodeId, Line]
+type Picker = Callable[[Line, WorknodeId, Sequence[Ranked]], Iterable[tuple[int, Ranked]]]
+type _Entry = tuple[int, WorknodeId, Line]
 
 
 @define

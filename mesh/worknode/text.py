@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.values import (
@@ -27,7 +27,7 @@ from mesh.core.errors import UsageError
 from mesh.core.id_alphabet import ID_ALPHABET
 
 #: Whatever `json.dumps` accepts. A precise type would force every reader of a view to cast.
-Json: TypeAlias = Any
+type Json = Any
 
 #: Characters in a whole item id, and in a short one unless that is ambiguous.
 ID_CHARACTERS: Final = 26

@@ -9,7 +9,7 @@ by their effects: counter sums, appended values and register timestamps.
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from attrs import define, field
 
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: A field: (item, namespace, name). The kind of write determines its type.
-Cell: TypeAlias = tuple[WorknodeId, int, str]
+type Cell = tuple[WorknodeId, int, str]
 #: A value appended to a list field, or an element of a set: its field and encoded value.
-Item: TypeAlias = tuple[Cell, bytes]
+type Item = tuple[Cell, bytes]
 
 
 @define

@@ -9,7 +9,7 @@ that had the same frontier and the same parked entries must have had the same st
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
@@ -33,7 +33,7 @@ SAMPLE_ONE_IN: Final = 509
 STATES_MAX: Final = 4_096
 
 #: Both frontier roots, the ids of the parked entries, and the generation of the pruning.
-EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...], int]
+type EntrySet = tuple[bytes, bytes, tuple[bytes, ...], int]
 
 
 @define(eq=False)

@@ -11,7 +11,7 @@ grow unnoticed.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
@@ -36,7 +36,7 @@ SENT_ONE_IN: Final = 16
 #: Membership tracks peers, addresses without a peer, and one target per link.
 TARGETS_MAX: Final = limits.PEERS_MAX + gossip.HINTS_MAX + limits.LINKS_MAX
 
-_Read: TypeAlias = Callable[["Engine"], int]
+type _Read = Callable[["Engine"], int]
 
 
 def _sessions(engine: Engine, size: Callable[[Session], int]) -> int:

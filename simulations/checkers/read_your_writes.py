@@ -10,7 +10,7 @@ Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data"
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, ClassVar
 
 from attrs import define
 
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 #: The target of a write, which a later write in the same batch replaces.
-_Target: TypeAlias = tuple[object, ...]
+type _Target = tuple[object, ...]
 
 
 @define(eq=False)

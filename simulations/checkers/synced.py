@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.pipe import End
 
-_Pair: TypeAlias = tuple[bytes, bytes]
+type _Pair = tuple[bytes, bytes]
 #: Roots remembered per link. A reply is in flight for a few comparisons at most.
 ROOTS_MAX: Final = 64
 _ROOTS_TAGS: Final = frozenset({TAGS[Roots], TAGS[RootsReply]})

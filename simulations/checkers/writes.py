@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, ClassVar
 
 from attrs import define, field
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 #: The fields that a buffered write shares with the operation that it becomes.
-_RowKey: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
+type _RowKey = tuple[int, WorknodeId, int, str, int, bytes]
 
 
 @define(eq=False)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve, field
 
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: The keeper's choice for a horizon, in steps.
-Policy: TypeAlias = Callable[[Host, int], Generator[None, None, Choice]]
-_Steps: TypeAlias = Generator[Wanted | None, Any, None]
+type Policy = Callable[[Host, int], Generator[None, None, Choice]]
+type _Steps = Generator[Wanted | None, Any]
 
 #: How long finished work stays.
 PERIOD_MS: Final = 4_000

@@ -7,7 +7,6 @@ was started from here. The host's own network is never touched.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shutil
 import signal
@@ -51,12 +50,6 @@ def run(*command: str, text: str | None = None) -> None:
     """Run a system command that must succeed."""
     done = _try(*command, text=text)
     assert done.returncode == 0, (command, text, done.stderr)
-
-
-def _enter(namespace: int) -> None:
-    # `os.setns` needs Python 3.12.
-    if ctypes.CDLL(None, use_errno=True).setns(namespace, 0):
-        raise OSError(ctypes.get_errno(), "cannot enter the network namespace")
 
 
 @define(eq=False)
@@ -151,11 +144,11 @@ class Lan:
             Path("/proc/thread-self/ns/net").open() as own,
             Path("/run/netns", self.switch).open() as switch,
         ):
-            _enter(switch.fileno())
+            os.setns(switch)
             try:
                 yield address
             finally:
-                _enter(own.fileno())
+                os.setns(own)
 
     def clean(self) -> None:
         for host in self.hosts:

@@ -210,8 +210,6 @@ class Line:
 
 @pytest.mark.parametrize("is_quoted", [True, False])
 def test_an_annotation_may_name_what_is_not_defined_yet(shop, monkeypatch, is_quoted):
-    if not is_quoted and sys.version_info < (3, 14):
-        pytest.skip("Python defers annotations from 3.14 on")
     program = type(sys)("deferred_program")
     monkeypatch.setitem(sys.modules, program.__name__, program)
     vars(program).update(mesh=mesh, app=shop.app)

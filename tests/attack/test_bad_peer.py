@@ -56,7 +56,7 @@ async def garbage(address: Address) -> None:
             async with await tcp.dial(address) as stream:
                 await stream.send_all(os.urandom(96))
                 await trio.sleep(0.02)
-        except (OSError, tcp.DialError, trio.BrokenResourceError):
+        except OSError, tcp.DialError, trio.BrokenResourceError:
             await trio.sleep(0.05)
 
 
@@ -99,7 +99,7 @@ async def flood(node: Node, keys: ChannelKeys, payloads: list[bytes]) -> None:
                     channel.receive(bytes(await stream.receive_some(65_536)))
             channel.send(os.urandom(100))
             await stream.send_all(channel.take_output() + os.urandom(1_000))
-        except (OSError, tcp.DialError, ChannelError, trio.BrokenResourceError):
+        except OSError, tcp.DialError, ChannelError, trio.BrokenResourceError:
             await trio.sleep(0.01)
         finally:
             if stream is not None:

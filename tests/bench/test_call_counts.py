@@ -12,7 +12,7 @@ from tests.cli.machine import ROOT
 
 @pytest.mark.full
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the counts are those of Python 3.11")
+@pytest.mark.skipif(sys.version_info[:2] != (3, 15), reason="the counts are those of Python 3.15")
 def test_no_load_makes_more_calls_than_are_stored():
     variables = {name: it for name, it in os.environ.items() if not name.startswith("MESH_")}
     counted = subprocess.run(

@@ -101,7 +101,7 @@ def count_losses(tmp_path: Path, synchronous: str, *, every: int) -> int:
                 assert store.check() == []
                 for number in range(max(0, last - 6), last + 1):
                     assert store.meta(f"{number % 7}") == b"%d" % number * 900
-        except (MeshError, AssertionError):
+        except MeshError, AssertionError:
             # A tear in the middle looks like corruption; only syncing each commit rules it out.
             assert synchronous != "FULL"
             last = -1

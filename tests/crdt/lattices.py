@@ -64,7 +64,7 @@ class World:
     deltas: list[Any] = field(factory=list)
 
     @classmethod
-    def after(cls, case: Case, history: Iterable[Step]) -> "World":
+    def after(cls, case: Case, history: Iterable[Step]) -> World:
         world = cls(case, [case.bottom] * REPLICAS, [frozenset()] * REPLICAS)
         for step in history:
             world.take(step)

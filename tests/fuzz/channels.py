@@ -31,7 +31,7 @@ def _feed(channel: Channel, data: bytes, sizes: bytes) -> None:
         try:
             events = channel.receive(piece)
             channel.take_output()
-        except (HandshakeFailed, FrameError):
+        except HandshakeFailed, FrameError:
             with suppress(ChannelUnusable):
                 channel.receive(b"more")
                 raise InvariantError("a channel continued after a failure") from None

@@ -222,7 +222,7 @@ def _ticket(data: bytes) -> None:
         ticket = decode_ticket(text)
         equal(ticket.encode(), "".join(text.split()).lower(), "a ticket encoded again")
         verify_ticket(ticket)
-    except (TicketError, SignatureRefused):
+    except TicketError, SignatureRefused:
         pass
 
 

@@ -103,7 +103,7 @@ def _storage(data: bytes) -> None:
     """
     try:
         edits = unpack(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     if not isinstance(edits, list):
         return

@@ -103,7 +103,7 @@ def _engine(data: bytes) -> None:
     """
     try:
         script = unpack(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     if not isinstance(script, list) or not script:
         return

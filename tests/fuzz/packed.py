@@ -86,7 +86,7 @@ def _mutate(data: bytes, size_max: int, random: Random, plain: Mutate) -> bytes:
         for _ in range(random.choice((1, 1, 1, 2, 3, 5))):
             _change(value, random, plain)
         found = pack(value[0])
-    except (ValueError, IndexError, RecursionError):
+    except ValueError, IndexError, RecursionError:
         return plain(data, size_max)
     return found if len(found) <= size_max else plain(data, size_max)
 
@@ -103,7 +103,7 @@ def cross(one: bytes, two: bytes, size_max: int, seed: int, *, prefix: int = 0) 
         else:
             where.insert(random.randint(0, len(where)), part)
         found = one[:prefix] + pack(value[0])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return one
     return found if len(found) <= size_max else one
 

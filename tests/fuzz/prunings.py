@@ -71,7 +71,7 @@ def _kept_seeds() -> Iterator[bytes]:
 def _stubs(data: bytes) -> None:
     try:
         bodies = read_stubs(data)
-    except (CodecError, FormError):
+    except CodecError, FormError:
         return
     # The writer parses them in every batch, where an error would stop the node.
     for body in bodies:

@@ -40,7 +40,7 @@ def _replica(data: bytes) -> None:
     """
     try:
         script = unpack(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     if not isinstance(script, list):
         return
@@ -85,7 +85,7 @@ def _deliver(node: Node, item: bytes) -> None:
     try:
         decode_message(pack([12, *halves]), size_max=MESSAGE_BYTES_MAX)
         first, second = (decode_signed_header(tuple(_plain(half))) for half in halves)
-    except (ProtocolViolation, FormError):
+    except ProtocolViolation, FormError:
         return
     node.run(replica.receive_proof(first, second, node.now)[1])
 

@@ -71,5 +71,5 @@ def resigned(data: bytes, resigner: Resigner) -> bytes:
     """Return *data* with every entry re-signed, or unchanged if it is not MessagePack."""
     try:
         return resigner.message(unpack(data))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return data

@@ -153,7 +153,7 @@ class Model:
     def beginning(self) -> State:
         runs = [Process(f"run{n}", node) for n, node in enumerate(self.setting.runs, 1)]
         givers = [node for node, _ in self.setting.changes]
-        settlements = list(map(Process, self._lists, givers))
+        settlements = list(map(Process, self._lists, givers, strict=False))
         return State((frozenset(),) * len(NODES), (*runs, *settlements))
 
     def moves(self, state: State) -> Iterator[Move]:

@@ -65,7 +65,7 @@ on_dependency_change = "ignore"
 _TYPES: Final = """
 [mypy]
 strict = true
-python_version = 3.11
+python_version = 3.15
 warn_unused_ignores = false
 enable_error_code = redundant-expr, truthy-bool
 """

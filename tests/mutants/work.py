@@ -9,13 +9,13 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from tests.mutants.diffs import diffs_of, metas
 from tests.mutants.stage import Stage, call_stats
 
 #: (mutant, its diff) → whether a rule in `judged.toml` accepts it.
-IsJudged: TypeAlias = Callable[[str, str], bool]
+type IsJudged = Callable[[str, str], bool]
 
 SURVIVED: Final = 0
 #: A mutant of a function that no test calls while it runs: it may run while a module is loaded.

@@ -167,8 +167,6 @@ def archived_file(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
 def extract(path: Path, folder: Path) -> None:
     """Extract an archive that contains a folder named `home`."""
     with tarfile.open(path) as archive:
-        # Early versions of Python 3.11 have no extraction filters.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
     # The filter drops folder modes, and a node refuses a home that others can read.
     (folder / "home").chmod(0o700)

@@ -11,7 +11,7 @@ Source: Wing, Gong, "Testing and verifying concurrent objects", 1993; with the m
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from attrs import frozen
 
@@ -20,7 +20,7 @@ NEVER_US: Final = 2**62
 
 #: `succeeded`: took effect. `conflict`: failed, because it found another value. `unknown`: got no
 #: reply, and may take effect at any later time.
-Outcome: TypeAlias = Literal["succeeded", "conflict", "unknown"]
+type Outcome = Literal["succeeded", "conflict", "unknown"]
 
 
 @frozen

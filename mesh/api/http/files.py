@@ -98,7 +98,7 @@ class FileRoutes:
         )
 
 
-async def _body(request: Request) -> AsyncGenerator[bytes, None]:
+async def _body(request: Request) -> AsyncGenerator[bytes]:
     """Yield the request's body until it ends, stalls or is cut off."""
     async with aclosing(request.stream()) as chunks:
         while True:

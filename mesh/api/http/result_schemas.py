@@ -13,11 +13,11 @@ from types import NoneType, UnionType
 from typing import (
     Any,
     Final,
-    ForwardRef,
     Literal,
     NewType,
     NotRequired,
     Required,
+    TypeAliasType,
     TypeVar,
     Union,
     get_args,
@@ -51,6 +51,7 @@ class ResultSchemas:
     def __init__(self) -> None:
         self.components: dict[str, Schema] = {}
         self._names: dict[type, str] = {}
+        self._open_aliases: set[TypeAliasType] = set()
 
     def of(self, annotation: Any) -> Schema:
         """
@@ -63,12 +64,21 @@ class ResultSchemas:
             return self._of_generic(annotation)
         if annotation in _SCALARS:
             return {"type": _SCALARS[annotation]}
-        # A forward reference remains only where an alias refers to itself.
-        if annotation in {Any, object} or isinstance(annotation, TypeVar | ForwardRef):
+        if annotation in {Any, object, *self._open_aliases} or isinstance(annotation, TypeVar):
             return {}
+        if isinstance(annotation, TypeAliasType):
+            return self._of_alias(annotation)
         if isinstance(annotation, NewType):
             return self.of(annotation.__supertype__)
         return self._of_class(annotation)
+
+    def _of_alias(self, alias: TypeAliasType) -> Schema:
+        """Where an alias refers to itself, any value is allowed."""
+        self._open_aliases.add(alias)
+        try:
+            return self.of(alias.__value__)
+        finally:
+            self._open_aliases.remove(alias)
 
     def _of_class(self, annotation: Any) -> Schema:
         if is_typeddict(annotation):

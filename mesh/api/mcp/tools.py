@@ -47,7 +47,7 @@ async def mcp(context: Context, args: McpArgs) -> McpResult:
     """Handle one MCP JSON-RPC message, and return its `reply`, which is None for a notification."""
     try:
         message = json.loads(args["message"])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         message = None
     result = read(message)
     if not isinstance(result, Call):

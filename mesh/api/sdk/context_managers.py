@@ -11,17 +11,14 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager
 from functools import wraps
 from types import TracebackType
-from typing import Generic, ParamSpec, TypeVar, cast
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
+from typing import cast
 
 
-class _Block(Generic[_T]):
-    def __init__(self, generator: Generator[_T, None, None]) -> None:
+class _Block[T]:
+    def __init__(self, generator: Generator[T]) -> None:
         self._generator = generator
 
-    def __enter__(self) -> _T:
+    def __enter__(self) -> T:
         return next(self._generator)
 
     def __exit__(
@@ -47,11 +44,11 @@ class _Block(Generic[_T]):
         raise AssertionError("the generator has yielded twice")
 
 
-def contextmanager(
-    function: Callable[_P, Iterator[_T]],
-) -> Callable[_P, AbstractContextManager[_T]]:
+def contextmanager[**P, T](
+    function: Callable[P, Iterator[T]],
+) -> Callable[P, AbstractContextManager[T]]:
     @wraps(function)
-    def block(*args: _P.args, **kwargs: _P.kwargs) -> AbstractContextManager[_T]:
-        return _Block(cast("Generator[_T, None, None]", function(*args, **kwargs)))
+    def block(*args: P.args, **kwargs: P.kwargs) -> AbstractContextManager[T]:
+        return _Block(cast("Generator[T]", function(*args, **kwargs)))
 
     return block

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from concurrent import futures
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 import anyio.to_thread
@@ -32,7 +32,6 @@ from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
 #: If the event loop accepts no call from a thread for this long, an async handler is probably
 #: blocking the event loop while it waits for that thread. A guess.
 BLOCKED_LOOP_S: Final = 20.0
-_T = TypeVar("_T")
 
 
 def current_task() -> Any:
@@ -97,7 +96,7 @@ class _Twin(ClaimedTask):
     def __setattr__(self, name: str, value: object) -> None:
         setattr(self._original, name, value)
 
-    def _submit(self, function: Callable[..., Awaitable[_T]], *args: Any) -> futures.Future[_T]:
+    def _submit[T](self, function: Callable[..., Awaitable[T]], *args: Any) -> futures.Future[T]:
         """Start *function* in the session's event loop."""
         watchdog = threading.Timer(BLOCKED_LOOP_S, self._warn_of_blocked_loop)
         watchdog.start()
@@ -108,13 +107,13 @@ class _Twin(ClaimedTask):
         finally:
             watchdog.cancel()
 
-    def _outcome(self, future: futures.Future[_T]) -> _T:
+    def _outcome[T](self, future: futures.Future[T]) -> T:
         try:
             return future.result()
         except futures.CancelledError:
             raise self._session_has_ended() from None
 
-    def _call_loop(self, function: Callable[..., Awaitable[_T]], *args: Any) -> _T:
+    def _call_loop[T](self, function: Callable[..., Awaitable[T]], *args: Any) -> T:
         return self._outcome(self._submit(function, *args))
 
     def _session_has_ended(self) -> Stopped:
@@ -169,14 +168,14 @@ class _TwinInOtherLoop(_Twin, Task):
     def mesh(self) -> Any:
         return _SessionInOtherLoop(self.session, self._wait_for)
 
-    def _record(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
+    def _record[T](self, function: Callable[..., Awaitable[T]], *args: Any, **more: Any) -> T:
         self._require_open_run()
         return self._call_loop(self._in_callers_step(partial(function, *args, **more)))
 
-    async def _recording(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def _recording[T](self, call: Callable[[], Awaitable[T]]) -> T:
         return self._call_loop(self._in_callers_step(call))
 
-    async def _wait_for(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def _wait_for[T](self, call: Callable[[], Awaitable[T]]) -> T:
         self._require_open_run()
         future = self._submit(self._in_callers_step(call))
         has_ended = threading.Event()
@@ -190,12 +189,12 @@ class _TwinInOtherLoop(_Twin, Task):
             future.cancel()
         return self._outcome(future)
 
-    async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
-        perform: Callable[[], Awaitable[_T]] = partial(self._wait_for, call)
+    async def _halting[T](self, call: Callable[[], Awaitable[T]], *, at_once: bool = False) -> T:
+        perform: Callable[[], Awaitable[T]] = partial(self._wait_for, call)
         if not isinstance(call, Receive):
             return await super()._halting(perform, at_once=at_once)
         # The caller can be cancelled after the session's event loop has ended the call.
-        receive: Callable[[], Awaitable[_T]] = Receive(perform, call.give_back)
+        receive: Callable[[], Awaitable[T]] = Receive(perform, call.give_back)
         with self._steps.receipts.watching_caller(call.give_back):
             return await super()._halting(receive, at_once=at_once)
 

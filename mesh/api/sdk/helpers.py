@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import AbstractContextManager, ExitStack
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import anyio
 from anyio.from_thread import BlockingPortal
@@ -18,7 +18,6 @@ from mesh.observe.prose import masked_arguments
 
 #: The delay before a call is repeated after a temporary failure.
 RETRY_S: Final = 0.5
-_T = TypeVar("_T")
 _shared: Final[dict[tuple[int, object], Any]] = {}
 #: Keeps the blocks of `process_wide` open.
 _never_closed: Final = ExitStack()
@@ -32,7 +31,7 @@ def masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
     return dict(arguments)
 
 
-def process_wide(opening: Callable[[], AbstractContextManager[_T]]) -> _T:
+def process_wide[T](opening: Callable[[], AbstractContextManager[T]]) -> T:
     """
     Return what *opening* has yielded in this process. The first call enters it.
 
@@ -42,7 +41,7 @@ def process_wide(opening: Callable[[], AbstractContextManager[_T]]) -> _T:
     with _sharing:
         if key not in _shared:
             _shared[key] = _never_closed.enter_context(opening())
-        value: _T = _shared[key]
+        value: T = _shared[key]
     return value
 
 

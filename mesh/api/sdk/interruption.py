@@ -146,8 +146,7 @@ class Interruption:
         self.has_overrun = self._is_given_time
         self._scope.deadline = self._task.get_loop().time() + CLEAN_UP_S
         # A higher `cancelling()` count does not prove that the task is being cancelled. A timeout
-        # increases the count while it unwinds, and before Python 3.13 a TaskGroup whose child has
-        # failed never decreases it again.
+        # increases the count while it unwinds.
         pending = self._task.cancelling()
         is_cancelled_already = pending > self._earlier and self._is_program_ending()
         if self._is_given_time or not is_cancelled_already:

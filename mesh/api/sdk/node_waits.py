@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
@@ -16,8 +16,6 @@ from mesh.core.transient import is_transient, lacks_room_for_files
 
 #: How long a loop with `until_empty` waits. Its user expects such a program to end.
 UNTIL_EMPTY_WAIT_S: Final = 60.0
-
-_T = TypeVar("_T")
 
 
 def is_passing(error: MeshError) -> bool:
@@ -42,7 +40,7 @@ class NodeWaits:
     def is_waiting(self) -> bool:
         return self._waiting > 0
 
-    async def outlast(self, call: Callable[[], Awaitable[_T]], *, until_empty: bool) -> _T:
+    async def outlast[T](self, call: Callable[[], Awaitable[T]], *, until_empty: bool) -> T:
         """Repeat *call*, which must be safe to repeat, for as long as its error `is_passing`."""
         try:
             return await call()
@@ -62,7 +60,7 @@ class NodeWaits:
         return result
 
 
-async def _repeat(call: Callable[[], Awaitable[_T]], limit_s: float) -> _T:
+async def _repeat[T](call: Callable[[], Awaitable[T]], limit_s: float) -> T:
     deadline_s = anyio.current_time() + limit_s
     while True:
         await anyio.sleep(RETRY_S)

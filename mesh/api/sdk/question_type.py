@@ -8,7 +8,7 @@ derived from `Any` does.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 
 class ListedQuestion(Any):  # type: ignore[misc]
@@ -33,4 +33,4 @@ class ListedQuestion(Any):  # type: ignore[misc]
 
 #: Lists are invariant, so without `Any` a type checker would refuse this list where a program
 #: expects a `list[dict[str, Any]]`.
-Questions: TypeAlias = list[ListedQuestion | Any]
+type Questions = list[ListedQuestion | Any]

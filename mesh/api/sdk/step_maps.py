@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from itertools import chain, repeat
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import anyio
 
@@ -23,7 +23,7 @@ from mesh.api.sdk.typed.details import details_in, details_text
 from mesh.core.errors import MeshError, Pruned, UsageError
 from mesh.core.step_keys import CHILD_KEY, short_digest
 
-_Typed: TypeAlias = Callable[[Any, str], Any]
+type _Typed = Callable[[Any, str], Any]
 #: A stored map's details have those of each result under this key.
 _RESULTS: Final = "results"
 
@@ -89,7 +89,7 @@ class Maps:
                 try:
                     text = steps.result_text(scope, results)
                     joined = details_text({_RESULTS: details} if any(details) else {}, "a map")
-                except (Fail, UsageError):
+                except Fail, UsageError:
                     # Results that are too large for a step stay with the children.
                     await steps.store_notes(scope)
                     return results, details

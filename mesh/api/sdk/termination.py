@@ -29,7 +29,7 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from types import FrameType
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 import anyio
 
@@ -45,7 +45,6 @@ EXIT_S_MAX: Final = 30.0
 _EXIT_CODE: Final = 128 + signal.SIGTERM
 _POLL_S: Final = 0.05
 _TURN_POLL_S: Final = 0.001
-_T = TypeVar("_T")
 
 
 class _Loan:
@@ -210,7 +209,7 @@ class Termination:
         finally:
             self._wakers.pop(key, None)
 
-    async def until_requested(self, call: Callable[[], Awaitable[_T]]) -> _T | None:
+    async def until_requested[T](self, call: Callable[[], Awaitable[T]]) -> T | None:
         """Return the result of *call*. At SIGTERM, cancel it and return None."""
         with anyio.CancelScope() as scope, self._waking(scope.cancel):
             if not self.is_requested:

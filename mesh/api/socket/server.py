@@ -160,7 +160,7 @@ class _SocketServer:
                         await self._serve_lines(stream, first)
                     else:
                         await self.upstream.serve(stream, first)
-        except (OSError, trio.BrokenResourceError):
+        except OSError, trio.BrokenResourceError:
             # The caller has disconnected, or the node is shutting down.
             return
         except Exception as error:  # noqa: BLE001 - one failed connection must not stop the node

@@ -96,12 +96,12 @@ class UsageSum:
     def merge(self, other: UsageSum) -> None:
         self.runs += other.runs
         self.unpriced_runs += other.unpriced_runs
-        self.used = Used._make(map(_add, self.used, other.used))
+        self.used = Used._make(map(_add, self.used, other.used, strict=True))
 
     def add(self, used: Used) -> None:
         self.runs += 1
         self.unpriced_runs += used.is_unpriced
-        self.used = Used._make(map(_add, self.used, used))
+        self.used = Used._make(map(_add, self.used, used, strict=True))
 
     def total(self) -> Usage:
         used = self.used

@@ -190,7 +190,7 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
     body = reader.register(NS_PLAIN, "body")
     try:
         data = json.loads(body) if isinstance(body, str) else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         data = None
     return next(about, replica.store.root), title_of(replica, worknode_id, reader), data
 

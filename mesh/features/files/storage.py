@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 import trio
 
@@ -26,9 +26,6 @@ DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
 _SPARE_SHARE: Final = 100
 #: Items that are indexed between two checks of the time slice.
 _INDEX_BATCH: Final = 64
-
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 def format_size(count: int) -> str:
@@ -88,7 +85,9 @@ class FileStorage:
                 return self._index
             await slices.next()
 
-    async def run(self, work: Callable[[*_Arguments], _Result], *args: *_Arguments) -> _Result:
+    async def run[Result, *Arguments](
+        self, work: Callable[[*Arguments], Result], *args: *Arguments
+    ) -> Result:
         """Run blocking work on the blob store in a thread. Raises StorageError."""
         try:
             return await trio.to_thread.run_sync(work, *args)

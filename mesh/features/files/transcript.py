@@ -82,7 +82,7 @@ def text_of(entries: Iterable[Entry]) -> str:
 def _event(line: str) -> Mapping[str, Any]:
     try:
         return json.loads(line) if line.startswith("{") else {}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 

@@ -206,7 +206,7 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
     try:
         if writes:
             await context.submit(writes)
-    except (Conflict, Precondition):
+    except Conflict, Precondition:
         store = context.node.replica.store
         updates: dict[WorknodeId, list[Write]] = {}
         creations = []
@@ -238,7 +238,7 @@ def _dated(write: Write, now_ms: int) -> Write:
 def _decode(content: str) -> bytes:
     try:
         return base64.b64decode(content, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise UsageError(
             "the argument `content` is not base64", hint="encode the data to import as base64"
         ) from None

@@ -228,7 +228,7 @@ def _structured(document: Any) -> Value:
         value = from_json(document)
         check_value(value)
         return value if len(encode(value)) <= KEPT_BYTES_MAX else None
-    except (UsageError, CrdtError, FormError):
+    except UsageError, CrdtError, FormError:
         return None
 
 

@@ -249,7 +249,7 @@ def _nanoseconds(text: str) -> int | None:
     for zone in ("", "+00:00"):
         try:
             return parse_nanoseconds(text.strip() + zone)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
     return None
 
@@ -322,7 +322,7 @@ def _estimate(source: _Source) -> int | None:
         return None
     try:
         minutes = -1 if isinstance(raw, bool) else round(float(raw))
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         minutes = -1
     if not 0 <= minutes < 1 << 40:
         source.reject("estimated_minutes", "a number of minutes")

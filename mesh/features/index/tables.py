@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+import weakref
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import filterfalse
@@ -149,6 +150,7 @@ class Tables:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self.database = database
+        weakref.finalize(self, database.close).atexit = False
         self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
         #: The highest position in the queue so far.
         self.last_seq: int = database.execute("SELECT max(0, max(seq)) FROM due").fetchone()[0] or 0

@@ -185,7 +185,7 @@ async def _after_delivery(context: Context, task: WorknodeId, *, is_now: bool) -
         return _Outlook("flagged", f"the task is delivered, so {_FLAGGED}; --now takes it back")
     try:
         await return_delivery(context, task, CORRECTED, RETURN_REASON, ())
-    except (MeshError, CapabilityError):
+    except MeshError, CapabilityError:
         # A lander has it, or the caller may not claim. The message stands in any case.
         if target_of(context.node.replica, task) is None:
             return _Outlook("flagged", f"you could not take the delivery back, so {_FLAGGED}")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge, nlargest
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -34,7 +34,7 @@ QUERY_WORDS_MAX: Final = 32
 _WORD: Final = re.compile(r"\w+")
 _PAGE_ROWS: Final = 128
 #: Whether the caller may see an item; see `Context.can_see`.
-Visible: TypeAlias = Callable[[WorknodeId], bool]
+type Visible = Callable[[WorknodeId], bool]
 
 
 @frozen

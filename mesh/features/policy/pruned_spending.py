@@ -64,7 +64,7 @@ class Amounts(NamedTuple):
         return dict(zip(UNITS, (self.runs, self.tokens, cost_micros), strict=True))
 
     def plus(self, other: Amounts) -> Amounts:
-        return Amounts._make(map(add, self, other))
+        return Amounts._make(map(add, self, other, strict=True))
 
 
 class Charge(NamedTuple):

@@ -331,7 +331,7 @@ async def _is_healthy(health: Health) -> bool:
         try:
             async with await trio.open_tcp_stream(_PROBE_HOST, health.port) as stream:
                 return not health.path or await _returns_success(stream, health.path)
-        except (OSError, trio.BrokenResourceError, ValueError):
+        except OSError, trio.BrokenResourceError, ValueError:
             return False
     return False
 

@@ -8,7 +8,7 @@ neither towards the age of work. A person's `mesh prune` always goes by the cloc
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 DAY_MS: Final = 86_400_000
 #: A daily pruning may be late by a missed day and some hours, or by a part of its period. Guesses.
@@ -16,7 +16,7 @@ _LATE_MS: Final = 1.5 * DAY_MS
 _LATE_SHARE: Final = 0.25
 
 #: The clock's time before and after.
-Jump: TypeAlias = tuple[int, int]
+type Jump = tuple[int, int]
 
 
 def jumps_until(now_ms: int, known: Sequence[Jump], *, ran_ms: int, period_ms: int) -> list[Jump]:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from heapq import heappush, heappushpop
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 #: A tuple that starts with its time.
-Entry = TypeVar("Entry", bound=tuple[Any, ...])
 
 
-class Latest(Generic[Entry]):
+class Latest[Entry: tuple[Any, ...]]:
     """Keeps the *limit* latest entries, and the *limit* latest of those outside batches."""
 
     def __init__(self, limit: int) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mappin
 from contextlib import aclosing
 from functools import cache, partial
 from itertools import chain, dropwhile, islice
-from typing import Any, Final, NewType, TypedDict, TypeVar
+from typing import Any, Final, NewType, TypedDict
 
 from attrs import evolve
 
@@ -75,7 +75,6 @@ _CHECKPOINT_LINES: Final = 500
 #: How many rows beyond the limit to collect before sorting and truncating.
 _SORT_SLACK_ROWS: Final = 1_000
 
-_View = TypeVar("_View")
 AnyOf = str | tuple[str, ...] | None
 
 
@@ -575,16 +574,16 @@ async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     ]
 
 
-ViewBuilder = Callable[[Views, WorknodeId], _View]
+type ViewBuilder[View] = Callable[[Views, WorknodeId], View]
 
 
-async def each_view(
+async def each_view[View](
     context: Context,
     worknodes: Iterable[tuple[int, WorknodeId]],
     item_filter: ItemFilter | None = None,
     *,
-    make: ViewBuilder[_View],
-) -> AsyncGenerator[tuple[int, _View], None]:
+    make: ViewBuilder[View],
+) -> AsyncGenerator[tuple[int, View]]:
     """
     Yield (depth, JSON form) for each of the items that is visible and passes the filter.
 

@@ -1,13 +1,11 @@
 """The `report` operation: counts, durations, totals and contributors for a subtree."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import cache
-from typing import Any, Final, Generic, NamedTuple, NotRequired, TypeAlias, TypedDict, TypeVar
+from typing import Any, Final, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -61,9 +59,6 @@ class FinishedTask(WorknodeRef):
     is_check: bool
 
 
-_Finished = TypeVar("_Finished")
-
-
 class FailedTask(TaskRef):
     """A task that is currently failed, even if from before the report's period, and why."""
 
@@ -78,7 +73,7 @@ class DuplicatedTask(TaskRef):
     batch: str | None
 
 
-class Report(TypedDict, Generic[_Finished]):
+class Report[Finished](TypedDict):
     """
     A progress report on a subtree: task counts, time spent, LLM usage and contributors.
 
@@ -102,7 +97,7 @@ class Report(TypedDict, Generic[_Finished]):
     took_s: int
     sums: dict[str, float]
     usage: Usage
-    last: list[_Finished]
+    last: list[Finished]
     failed: list[FailedTask]
     models: list[ModelTotals]
 
@@ -118,7 +113,7 @@ class _Task(NamedTuple):
 
 
 #: Gives the sort key of an item in the tree, from its parent and its `place`.
-_Position: TypeAlias = Callable[[WorknodeId | None, bytes], list[bytes]]
+type _Position = Callable[[WorknodeId | None, bytes], list[bytes]]
 _COLUMNS: Final = "state, facts, id, parent, place, batch, is_internal"
 _ROOT: Final = f"SELECT {_COLUMNS} FROM item WHERE id = ?"  # noqa: S608 - constants only
 
@@ -259,12 +254,12 @@ class _Totals:
         return self._names[key]
 
 
-async def report(
+async def report[Finished](
     context: Context,
     args: ReportArgs,
-    describe: Callable[[FinishedTask], _Finished],
+    describe: Callable[[FinishedTask], Finished],
     work: WorkTotals,
-) -> Report[_Finished]:
+) -> Report[Finished]:
     """
     Count a subtree, also into *work*, and *describe* its latest tasks.
 
@@ -325,14 +320,14 @@ async def report(
     }
 
 
-async def _last(
-    context: Context, totals: _Totals, describe: Callable[[FinishedTask], _Finished]
-) -> list[_Finished]:
+async def _last[Finished](
+    context: Context, totals: _Totals, describe: Callable[[FinishedTask], Finished]
+) -> list[Finished]:
     node = context.node
     slices = query_slices(context.node)
     entries = totals.latest.entries()
     entries.sort(key=lambda it: (-it[0], totals.position(it[1].parent, it[1].place)))
-    last: list[_Finished] = []
+    last: list[Finished] = []
     for at_ms, task, done in entries:
         finished = FinishedTask(
             **reference(node.replica, task.id),

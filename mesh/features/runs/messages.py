@@ -97,7 +97,7 @@ def _checked_key(key: str | None) -> str:
 def _is_same(known: str, text: str) -> bool:
     try:
         return is_same_input(known, text)
-    except (ValueError, RecursionError):  # A peer can have stored any text.
+    except ValueError, RecursionError:  # A peer can have stored any text.
         return False
 
 

@@ -9,7 +9,7 @@ call of `own_workers` reads the files, and the monitor makes one every few secon
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
@@ -22,9 +22,9 @@ from mesh.storage.worker_registry import Registration, registrations
 from mesh.storage.worker_status import FROZEN_S, WorkerStatus, parse_status
 from mesh.worknode.resolve import resolve
 
-AnyRegistration: TypeAlias = Registration | LoopRegistration
+type AnyRegistration = Registration | LoopRegistration
 #: `away` is for the workers of a machine that does not respond.
-WorkerState: TypeAlias = Literal["idle", "busy", "paused", "frozen", "away"]
+type WorkerState = Literal["idle", "busy", "paused", "frozen", "away"]
 
 
 @frozen

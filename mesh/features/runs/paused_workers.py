@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.ids import NodeKey
 from capability.ops import NS_SELF
@@ -43,7 +43,7 @@ STOPPED_MS: Final = 3 * 86_400_000
 
 
 #: A `mesh work` process, or one of a process's Python loops with its number.
-WorkerId: TypeAlias = tuple[Process, int | None]
+type WorkerId = tuple[Process, int | None]
 
 
 def worker_names(workers: Collection[WorkerId]) -> dict[WorkerId, str]:

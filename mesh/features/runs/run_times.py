@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final, get_args
 
 import trio
 
@@ -44,7 +44,7 @@ _BY_OUTCOME: Final[Mapping[str, RunOutcome]] = {
 }
 
 #: By the label of a swarm, and then an outcome or the name of a step's function.
-Histograms: TypeAlias = defaultdict[tuple[str, str], Timing]
+type Histograms = defaultdict[tuple[str, str], Timing]
 
 
 def _histograms() -> Histograms:

@@ -627,7 +627,7 @@ async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim 
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
     try:
         tasks = await waiter.claim(TaskFilter.of(args))
-    except (_NeedsVoters, CatchingUp):
+    except _NeedsVoters, CatchingUp:
         return None
     return _claimed(context, tasks[0]) if tasks else None
 

@@ -136,7 +136,7 @@ async def _decide(
     is_auto = level.name == "auto"
     try:
         outcome = await _request_decision(context, expect, write, level)
-    except (Unavailable, Unknown):
+    except Unavailable, Unknown:
         if not is_auto or expect:
             raise
         # No voter can be asked any more, so fall back to the default level.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import MODE_CONSENSUS
@@ -13,7 +13,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 
-Cause: TypeAlias = Literal["no_majority", "holder_away"]
+type Cause = Literal["no_majority", "holder_away"]
 
 
 class StuckTask(WorknodeRef):

@@ -18,12 +18,12 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 #: Either a short value, wrapped as `[value]`, or the name of a long value's last cell.
-Packed: TypeAlias = list[Any] | str
+type Packed = list[Any] | str
 #: New cells as they are stored: the name of the cell before them, and then their members.
-Chain: TypeAlias = list[Any]
+type Chain = list[Any]
 
 #: A value whose JSON has at most this length is stored inline, and not in cells. A guess.
 _SHORT_CHARACTERS_MAX: Final = 100

@@ -12,15 +12,13 @@ import threading
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from mesh.api.sdk.helpers import process_wide
 from mesh.api.sdk.serving import JOBS_MAX
 
-_T = TypeVar("_T")
 
-
-def run_in_shared_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run_in_shared_loop[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run *coroutine* with the caller's context variables, and wait for its result."""
     future = asyncio.run_coroutine_threadsafe(coroutine, process_wide(_running_loop))
     try:

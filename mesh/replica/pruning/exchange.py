@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from capability.errors import FormError
 from capability.form import array, binary, fixed, record, unsigned
@@ -64,7 +64,7 @@ class Kept:
     parts: tuple[bytes, ...]
 
 
-PruningMessage: TypeAlias = Offer | GetKept | Kept
+PruningMessage = Offer | GetKept | Kept
 
 
 def write_message(message: PruningMessage) -> tuple[Value, ...]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Generator, Mapping, Sequence
 from itertools import islice
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol
 
 from attrs import evolve
 
@@ -40,9 +40,8 @@ from mesh.replica.state.load import empty_entry_store, read_proof
 from mesh.replica.write.stubs import LateWrites, held_claims, stubs_record
 from mesh.worknode.redaction import redacted_texts, with_derived_forms
 
-_T = TypeVar("_T")
 #: Work in short steps. A step may yield what it wants from a peer, and is then sent the answer.
-Steps: TypeAlias = Generator[Wanted | None, Sequence[bytes] | None, _T]
+type Steps[T] = Generator[Wanted | None, Sequence[bytes] | None, T]
 _COMMIT_ENTRIES: Final = 64
 #: Changed items after which the finished ones are packed, to bound the memory.
 _EVICT_ITEMS: Final = 8_192
@@ -254,7 +253,7 @@ class Rewrite:
             entry = self.old.read(n)
             if n <= self.old.unverified_n:
                 self.replica.admission.verifier.check(entry, self.replica.mesh_id)
-        except (NotHereYet, CapabilityError):
+        except NotHereYet, CapabilityError:
             return None
         bodies: Mapping[bytes, bytes] = self.composed.bodies if self.composed else {}
         if entry_id in bodies:

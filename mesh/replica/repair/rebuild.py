@@ -239,7 +239,7 @@ def earlier_set_aside(
     """
     try:
         entries = decode_set_aside(salvaged.meta.get(key, encode_set_aside(())))
-    except (CapabilityError, CodecError):
+    except CapabilityError, CodecError:
         return [], salvaged.unreadable + 1
     good = [entry for entry in entries if entry.id not in stored_ids and is_signed(entry)]
     return good, salvaged.unreadable

@@ -181,7 +181,7 @@ def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
             decode_set_aside(salvaged.meta.get(META_STRANDED, encode_set_aside(())))
         )
         done, _, _ = decode_progress(salvaged.meta.get(META_REISSUED))
-    except (CapabilityError, CodecError):
+    except CapabilityError, CodecError:
         return set()
     return {entry.id for entry in entries[:done]}
 
@@ -209,7 +209,7 @@ def _proof_headers(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, Signe
     try:
         headers = record(decode(row[2], size_max=_PROOF_BYTES_MAX), 2, "fork proof")
         first, second = map(decode_signed_header, headers)
-    except (CapabilityError, CodecError):
+    except CapabilityError, CodecError:
         return None
     return first, second
 

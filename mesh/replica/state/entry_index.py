@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, MutableSequence, Sequence
 from itertools import groupby
 from struct import iter_unpack
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from capability.entry import KIND_DATA, KIND_GRANT, LANE_DATA, Entry, Header
 from capability.ids import ID_BYTES, ZERO_ID, NodeKey
@@ -22,8 +22,6 @@ from crdt.classes import define, field
 from mesh.core.bounded import drop_oldest
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.paged_index import PagedEntries, PageDirectory, numbers_of
-
-Item = TypeVar("Item")
 
 #: Pages whose ids are cached as a dict, at 0.6 MB each. Lookups tend to follow the log's order.
 _OPEN_PAGES_MAX: Final = 2
@@ -91,7 +89,7 @@ class Numbers(dict[bytes, int]):
         return self._open[page]
 
 
-class Column(Generic[Item]):
+class Column[Item]:
     """Values by local number. *pick* reads older ones from their page in *past*."""
 
     __slots__ = ("_past", "_pick", "fresh")

@@ -52,7 +52,7 @@ class TablePage:
         names = sorted({*authors, *leaves})
         place = {name: at for at, name in enumerate(names)}.__getitem__
         columns = (hlcs, seqs, map(place, authors), map(place, leaves), lanes)
-        return cls(b"".join(ids), names, *map(array, _TYPES, columns))
+        return cls(b"".join(ids), names, *map(array, _TYPES, columns, strict=True))
 
     def encode(self) -> bytes:
         columns = (self.hlcs, self.seqs, self.authors, self.leaves, self.lanes)

@@ -62,7 +62,7 @@ def load_entry_store(
             wall_ms=wall_ms,
             rules=rules,
         )
-    except (snapshot.Unreadable, DamagedRecord):
+    except snapshot.Unreadable, DamagedRecord:
         # The snapshot may have been partly restored, so start again from an empty state.
         return _load(
             empty_entry_store(reader, mesh_id, author, verifier), None, wall_ms=wall_ms, rules=rules

@@ -129,7 +129,7 @@ class Outside:
 def _has_ended_unnoticed(child: subprocess.Popen[Any]) -> bool:
     """Whether a child has ended, and its own children can owe no output through its pipes."""
     has_pipes = any(it is not None and not it.closed for it in (child.stdout, child.stderr))
-    if has_pipes or not hasattr(os, "waitid"):  # macOS has it from Python 3.13.
+    if has_pipes:
         return False
     try:
         return os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None

@@ -141,7 +141,7 @@ def _process_wide(real: Any, opening: Callable[[], AbstractContextManager[Any]])
 
 
 class _AnyLock(type):
-    """From Python 3.13, `threading.Lock` is a class, so programs may test locks against it."""
+    """`threading.Lock` is a class, so programs may test locks against it."""
 
     def __instancecheck__(cls, instance: object) -> bool:
         is_real = cls is _Lock and type(instance) is type(_one_at_a_time)
@@ -665,7 +665,7 @@ def _require_private_names() -> None:
         for path in paths:
             try:
                 attrgetter(path)(sys.modules[module])
-            except (KeyError, AttributeError):
+            except KeyError, AttributeError:
                 raise _too_new(module, path) from None
     if not vars(ThreadPoolExecutor(1)).keys() >= {*_POOL_STATE, "_shutdown"}:
         raise _too_new("concurrent.futures", f"ThreadPoolExecutor.{_POOL_STATE[0]}")

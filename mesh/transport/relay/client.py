@@ -160,7 +160,7 @@ class RelayClient:
             raise self._unreachable(f"no answer within {ANSWER_S_MAX:g} s") from None
         except trio.BrokenResourceError as error:
             raise self._unreachable(tcp.describe(error)) from None
-        except (ProtocolError, h11.ProtocolError, UnicodeError):
+        except ProtocolError, h11.ProtocolError, UnicodeError:
             raise self._unreachable("the answer is not that of a relay") from None
         if not isinstance(answer, events.RejectConnection):
             return WebSocket(stream, connection)

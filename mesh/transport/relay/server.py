@@ -177,7 +177,7 @@ class Relay:
         try:
             connection.initiate_upgrade_connection([*request.headers], b"/")
             acceptance = connection.send(events.AcceptConnection())
-        except (ProtocolError, h11.ProtocolError, UnicodeError):
+        except ProtocolError, h11.ProtocolError, UnicodeError:
             raise _Refused(Refusal.UPGRADE) from None
         # Drop the request, which is the connection's first event.
         list(connection.events())

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import StrEnum, auto
 from itertools import takewhile
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from attrs import field, frozen
 
 #: Models from the first rung up. None is the agent's own default.
-Ladder: TypeAlias = tuple[str | None, ...]
+type Ladder = tuple[str | None, ...]
 
 
 class Role(StrEnum):

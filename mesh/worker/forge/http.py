@@ -13,7 +13,7 @@ from email.message import Message
 from email.utils import parsedate_to_datetime
 from http.client import HTTPException
 from ssl import SSLCertVerificationError
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urljoin, urlsplit
 from urllib.request import HTTPErrorProcessor, Request, build_opener
 
@@ -31,8 +31,6 @@ from mesh.worker.forge.protocol import (
     RequestFailed,
     TokenRefused,
 )
-
-_T = TypeVar("_T")
 
 #: For a connection and each read, and for a whole answer.
 TIMEOUT_S: Final = 30.0
@@ -113,12 +111,12 @@ class Http:
     def host(self) -> str:
         return urlsplit(self.root).netloc
 
-    def get(self, path: str, parse: Callable[[Any], _T]) -> _T:
+    def get[T](self, path: str, parse: Callable[[Any], T]) -> T:
         return self._parsed(self._checked("GET", path), parse)
 
-    def pages(self, path: str, parse: Callable[[Any], _T | None], key: str = "") -> list[_T]:
+    def pages[T](self, path: str, parse: Callable[[Any], T | None], key: str = "") -> list[T]:
         """Return the items of all pages that *parse* accepts; *key* names their list in a page."""
-        items: list[_T | None] = []
+        items: list[T | None] = []
         numbered = f"{path}{'&' if '?' in path else '?'}page="
         last = None
         path = path if self.has_all_links else f"{numbered}1"
@@ -147,7 +145,7 @@ class Http:
         """Return the end of a text, which may be behind a redirect to another host."""
         return self._checked("GET", path, is_text=True).body.decode(errors="replace")
 
-    def _parsed(self, answer: Answer, parse: Callable[[Any], _T]) -> _T:
+    def _parsed[T](self, answer: Answer, parse: Callable[[Any], T]) -> T:
         try:
             return parse(json.loads(answer.body or "null"))
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:

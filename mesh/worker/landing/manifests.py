@@ -52,7 +52,7 @@ def only_dependencies_differ(name: str, old: str, new: str) -> bool:
     """Compare two texts of the manifest *name*. One that cannot be read differs."""
     try:
         return _rest(name, old) == _rest(name, new)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 
@@ -71,7 +71,7 @@ def with_old_settings(name: str, old: str, new: str) -> str:
             if name.endswith(".toml"):
                 tomllib.loads(text.removeprefix("\ufeff"))
             return text
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return new
     return _with_old_lines(name, old, new) if old else new
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from attrs import field, frozen
 
@@ -24,8 +24,6 @@ from mesh.worker.protocols import Client
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
 
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 #: Merges and landings that are remembered: those of several full windows.
 REMEMBERED_MAX: Final = 256
@@ -137,7 +135,7 @@ class Predictions:
         )
 
 
-def _remember(known: dict[_K, _V], key: _K, value: _V) -> None:
+def _remember[K, V](known: dict[K, V], key: K, value: V) -> None:
     known[key] = value
     if len(known) > REMEMBERED_MAX:
         known.pop(next(iter(known)), None)

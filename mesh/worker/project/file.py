@@ -13,7 +13,7 @@ import unicodedata
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from attrs import frozen
 
@@ -33,8 +33,8 @@ CI_VARIABLE: Final = "CI=true"
 #: The line with which `mesh setup` set that variable up to 0.11.0.
 _OLD_CI_LINE: Final = 'env.CI = "true"\n'
 
-Values: TypeAlias = Mapping[str, Value]
-_Key: TypeAlias = tuple[str, ...]
+type Values = Mapping[str, Value]
+type _Key = tuple[str, ...]
 _KEYS: Final = {tuple(name.split(".")): setting for name, setting in SETTINGS.items()}
 _SECTIONS: Final = {key[:length] for key in _KEYS for length in range(1, len(key))}
 _ENV: Final = ("env",)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import field, frozen
 
 from mesh.core.errors import UsageError
 
-Value: TypeAlias = bool | int | float | str | tuple[str, ...]
+type Value = bool | int | float | str | tuple[str, ...]
 #: Stands for an agent's name in the name of a setting.
 AGENT: Final = "AGENT"
 _FLAGS: Final = {
@@ -123,7 +123,7 @@ class Setting:
             if self.kind is Kind.FLAG:
                 return _FLAGS[text.strip().lower()]
             return self.within_limits(int(text) if self.kind is Kind.INTEGER else float(text))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise UsageError(f"{text!r:.60} is not {self.kind.value}") from None
 
     def within_limits(self, value: Value) -> Value:

@@ -116,7 +116,7 @@ class Lender:
                 cwd="/",
                 timeout=_RENEW_S_MAX,
             )
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             output = b""
         found = re.search(r"\d+(\.\d+)+", os.fsdecode(output))
         if found and [*map(int, found[0].split("."))] >= [*map(int, needed.split("."))]:

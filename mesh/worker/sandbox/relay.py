@@ -61,7 +61,7 @@ class Relay:
                 while slots.acquire() and all(k.fileobj is listener for k, _ in selector.select()):
                     try:
                         connection = listener.accept()[0]
-                    except (BlockingIOError, ConnectionAbortedError):
+                    except BlockingIOError, ConnectionAbortedError:
                         slots.release()
                         continue
                     # On macOS it inherits the listener's mode.

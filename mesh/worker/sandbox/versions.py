@@ -35,7 +35,7 @@ def differences(folder: Path) -> list[str]:
         outside = subprocess.check_output(  # noqa: S603 - the table's commands
             ("/bin/sh", "-c", script), stdin=subprocess.DEVNULL, timeout=_ASK_S_MAX
         ).decode(errors="replace")
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     with closing(Shell(_ASK_S_MAX)) as shell:
         answers = (_answers(outside), _answers(shell.run(script, top, gives_verdict=False).output))

@@ -25,7 +25,7 @@ def runs_whole_suite(command: str, tox_ini: str) -> bool:
     try:
         settings.read_string(tox_ini.removeprefix("\ufeff"))
         usual = settings["testenv"]
-    except (configparser.Error, KeyError):
+    except configparser.Error, KeyError:
         return False
     listed = settings.get("tox", "envlist", fallback=settings.get("tox", "env_list", fallback="py"))
     has_python = call["python"] or "py" in re.split(r"[\s,]+", listed)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
@@ -49,7 +49,6 @@ from mesh.worknode.store import Store
 from mesh.worknode.task_state import Step, TaskState
 from mesh.worknode.text import Json, id_bytes, node_value, to_json
 
-_F = TypeVar("_F", bound=Fact)
 _TRACES: Final = frozenset({*LOGS, (NS_PLAIN, DELIVERED, REGISTER)})
 
 
@@ -91,7 +90,7 @@ class History:
                 self._reopenings.append((decision, self._round_of(decision) + 1))
         self._last_round = max((number for _, number in self._reopenings), default=0)
 
-    def of(self, kind: type[_F]) -> list[_F]:
+    def of[F: Fact](self, kind: type[F]) -> list[F]:
         """Return the facts of one kind, whether they stand or not, the oldest first."""
         return [fact for fact in self.facts if isinstance(fact, kind)]
 

@@ -112,7 +112,7 @@ class Home:
                 int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0])
                 / 1_024
             )
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return 0.0
 
     def settle(self) -> None:

@@ -1,7 +1,7 @@
 """
 Count the function calls of each load, and fail if they are over 5 % above the stored count.
 
-The counts hold for Python 3.11 and the pinned packages. A commit that raises one says why.
+The counts hold for Python 3.15 and the pinned packages. A commit that raises one says why.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ def main() -> int:
     options = parser.parse_args()
     if unknown := set(options.loads) - LOADS.keys():
         parser.error(f"no such load: {', '.join(sorted(unknown))}")
-    if sys.version_info[:2] != (3, 11):
-        parser.error("this needs Python 3.11, since other versions make other calls")
+    if sys.version_info[:2] != (3, 15):
+        parser.error("this needs Python 3.15, since other versions make other calls")
     _import_features()
     names, counts, has_grown = options.loads or list(LOADS), stored.read(), False
     # Each load has a process of its own, so that it finds no cache filled by another.

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import cProfile
-import gc
 import sys
 import threading
 from collections import Counter
 from functools import cache
 from pathlib import Path
-from typing import Any, Final
+from types import CodeType, FrameType
+from typing import Final
 
 #: The simulation of time, and the loads themselves, are no cost of a task.
 _UNCOUNTED: Final = ("mesh/testing/", "time_machine/", "traceback.py", "tests/")
@@ -25,44 +24,31 @@ def _module_of(file: str) -> str:
 
 
 class CallCounter:
-    """Counts the calls of the threads that start from now on. It needs Python 3.11's profiler."""
+    """
+    Counts the calls of the threads that start from now on.
+
+    The call of a built-in function counts for its caller.
+    """
 
     def __init__(self) -> None:
-        self._profiles: list[cProfile.Profile] = []
-        self._before: list[Any] = []
-        threading.setprofile(lambda *_: self.add_this_thread())
+        self._calls = Counter[CodeType]()
+        threading.setprofile(self._note)
+
+    def _note(self, frame: FrameType, event: str, _: object) -> None:
+        if event in {"call", "c_call"}:
+            self._calls[frame.f_code] += 1
 
     def add_this_thread(self) -> None:
-        profile = cProfile.Profile()
-        self._profiles.append(profile)
-        profile.enable()
+        sys.setprofile(self._note)
 
     def reset(self) -> None:
-        self._before = self._entries()
+        self._calls = Counter()
 
     def calls(self) -> Counter[str]:
         """Return the calls since `reset`, by function."""
-        now = self._entries()
-        return _by_function(now) - _by_function(self._before)
-
-    def _entries(self) -> list[Any]:
-        # A finalizer's calls would reorder the tree that `getstats` walks, which would then skip
-        # some entries and repeat others.
-        gc.disable()
-        try:
-            return [entry for profile in self._profiles for entry in profile.getstats()]
-        finally:
-            gc.enable()
-
-
-def _by_function(entries: list[Any]) -> Counter[str]:
-    """Add up a profiler's entries. The call of a built-in function counts for its caller."""
-    found = Counter[str]()
-    for entry in entries:
-        if isinstance(entry.code, str):
-            continue
-        module = _module_of(entry.code.co_filename)
-        if not module.startswith(_UNCOUNTED):
-            built_in = sum(it.callcount for it in entry.calls or () if isinstance(it.code, str))
-            found[f"{module}:{entry.code.co_qualname}"] += entry.callcount + built_in
-    return found
+        found = Counter[str]()
+        for code, count in list(self._calls.items()):
+            module = _module_of(code.co_filename)
+            if not module.startswith(_UNCOUNTED):
+                found[f"{module}:{code.co_qualname}"] += count
+        return found

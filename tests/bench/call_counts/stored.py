@@ -6,10 +6,10 @@ import csv
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 #: The calls for each task or step, by function.
-Calls: TypeAlias = Mapping[str, float]
+type Calls = Mapping[str, float]
 
 PATH: Final = Path(__file__).with_name("counts.csv")
 #: A load may make this much more calls than are stored.

@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from html import escape
-from typing import Final, TypeAlias
+from typing import Final
 
 from tests.bench.capacity.workload import LAG_S_MAX, Result, Trial
 
-Results: TypeAlias = Mapping[str, Trial]
+type Results = Mapping[str, Trial]
 
 _WIDTH, _HEIGHT = 720, 400
 _LEFT, _RIGHT, _TOP, _BOTTOM = 64, 28, 84, 48

@@ -29,7 +29,7 @@ SHORT_FORMS = {
 def has_renderer(operation: Operation) -> bool:
     try:
         renderer_of(operation)
-    except (AttributeError, ModuleNotFoundError):
+    except AttributeError, ModuleNotFoundError:
         return False
     return True
 

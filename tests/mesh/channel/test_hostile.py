@@ -75,7 +75,7 @@ class Side:
         if self.channel.can_send:
             self.act(call)
 
-    def receive(self, other: "Side") -> None:
+    def receive(self, other: Side) -> None:
         """Receive the other end's pending output. A failed end sends nothing."""
         if not other.error:
             wire = self.tamper(other.channel.take_output())

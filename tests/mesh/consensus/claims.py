@@ -109,7 +109,7 @@ class Agents:
             others = [m for m in self.world.machines if m.key == error.leader and m.raft]
             try:
                 self._request(others[0], call)
-            except (NotLeader, IndexError):
+            except NotLeader, IndexError:
                 self._schedule(held)
                 return
         self.calls.append(call)

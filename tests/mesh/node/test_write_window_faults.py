@@ -168,7 +168,7 @@ class World:
         try:
             async with self.driver.one_entry() if is_block else nullcontext():
                 await self.steps(prefix, known, is_block=is_block)
-        except (Abandoned, Denied):
+        except Abandoned, Denied:
             # The handler's error may rest on what it has read, so that must be durable too.
             pass
         except MeshError:

@@ -1,10 +1,11 @@
 """Every handler declares the arguments of its spec and a result type that mypy can check."""
 
 from collections.abc import Mapping
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, TypeAliasType, get_args, get_origin, get_type_hints
 
 import pytest
 
+from crdt.codec import Value
 from mesh.operations import args
 from mesh.operations.dispatch import handler_of
 from mesh.operations.specs import OPERATIONS
@@ -12,6 +13,9 @@ from tools import argument_types
 
 
 def is_checkable(annotation):
+    # A field's value has no narrower type.
+    if isinstance(annotation, TypeAliasType) and annotation is not Value:
+        return is_checkable(annotation.__value__)
     if annotation in (Any, object, dict, list):
         return False
     if get_origin(annotation) in (dict, Mapping):

@@ -16,7 +16,14 @@ def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:
     value: Any = decode(data, size_max=len(data), depth_max=32)
     pages = []
     for nodes, leaves, marks, packed in value[5]:
-        rows = tuple(map(change, split_joined(nodes, WORKNODE_BYTES), _decoded(decompress(packed))))
+        rows = tuple(
+            map(
+                change,
+                split_joined(nodes, WORKNODE_BYTES),
+                _decoded(decompress(packed)),
+                strict=False,
+            )
+        )
         pages.append((nodes, leaves, marks, encode(rows)))
     modified = encode((*value[:5], tuple(pages), *value[6:]), depth_max=32)
     assert modified != data

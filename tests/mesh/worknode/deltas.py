@@ -17,7 +17,7 @@ Differs: a dot is (entry id, position in the entry) instead of (replica, counter
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias, assert_never
+from typing import assert_never
 
 from capability.data_body import decode_data, parse_op
 from capability.entry import Entry
@@ -41,7 +41,7 @@ from crdt.classes import frozen
 
 __all__ = ["Fields", "entry_deltas"]
 
-_FieldOp: TypeAlias = Register | MultiValue | SetAdd | SetRemove | Increment | Append
+_FieldOp = Register | MultiValue | SetAdd | SetRemove | Increment | Append
 
 
 @frozen

@@ -378,7 +378,7 @@ class Judge:
         for name, task in ledger.ids.items():
             try:
                 view = await host.do("show", node=task)
-            except (NotFound, NodeError):
+            except NotFound, NodeError:
                 self._require(night.may_prune, RECORDED, f"the task of {name} is gone")
                 continue
             if view["kind"] == "pruned_task":

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import cache, partial, wraps
 from itertools import count
 from types import NoneType
-from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, Final, overload
 
 import anyio
 from attrs import evolve
@@ -36,9 +36,7 @@ _DOUBLINGS_MAX: Final = 30
 #: The attribute that marks the error of a step's own timeout.
 _TIMED_OUT: Final = "_mesh_timed_out"
 _NEVER_RETRIED: Final = (Fail, Snooze, Stopped, TaskFailed, Unsupported)
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-_Errors: TypeAlias = type[Exception] | tuple[type[Exception], ...]
+type _Errors = type[Exception] | tuple[type[Exception], ...]
 
 
 @frozen
@@ -76,9 +74,9 @@ class _Tries:
 
 
 @overload
-def step(function: Callable[_P, _T], /) -> Callable[_P, _T]: ...
+def step[**P, T](function: Callable[P, T], /) -> Callable[P, T]: ...
 @overload
-def step(
+def step[**P, T](
     *,
     name: str | None = None,
     timeout: Duration | None = None,
@@ -87,7 +85,7 @@ def step(
     retry_on: _Errors = Exception,
     once: bool = False,
     no_effect: _Errors = (),
-) -> Callable[[Callable[_P, _T]], Callable[_P, _T]]: ...
+) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
 def step(
     function: Callable[..., Any] | None = None,
     /,
@@ -183,7 +181,7 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
 
     BODIES[call] = body
     if is_async:
-        _mark_as_async(call)
+        inspect.markcoroutinefunction(call)
     return call
 
 
@@ -212,17 +210,6 @@ def _check_function(function: object, tries: _Tries) -> None:
             f"step {function.__name__} is synchronous, so no timeout can stop it",
             hint="give its client the timeout, or make it an async function",
         )
-
-
-def _mark_as_async(function: Callable[..., Any]) -> None:
-    """Tell frameworks that *function* returns a coroutine."""
-    if mark := getattr(inspect, "markcoroutinefunction", None):
-        mark(function)
-    else:
-        # Python 3.11 lacks that function, and `inspect` tests this flag instead. Setting the flag
-        # does not change how the code runs.
-        code = function.__code__
-        function.__code__ = code.replace(co_flags=code.co_flags | inspect.CO_COROUTINE)
 
 
 def _task_for(name: str, *, is_async: bool) -> Any:

@@ -12,11 +12,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import (
     TYPE_CHECKING,
     Any,
-    Generic,
     Literal,
     NamedTuple,
-    TypeAlias,
-    TypeVar,
     Unpack,
     get_args,
     overload,
@@ -40,12 +37,9 @@ from mesh.core.handler_names import checked_name, skill_of
 if TYPE_CHECKING:
     from mesh.api.sdk.app.application import App
 
-_I = TypeVar("_I")
-_R = TypeVar("_R")
-_T = TypeVar("_T")
-_Async: TypeAlias = Session | Task
-_Sync: TypeAlias = Blocking | BlockingTask
-_Soon: TypeAlias = Coroutine[Any, Any, _T]
+type _Async = Session | Task
+type _Sync = Blocking | BlockingTask
+type _Soon[T] = Coroutine[Any, Any, T]
 
 
 @frozen
@@ -81,7 +75,7 @@ class Converters(NamedTuple):
     result: Converter
 
 
-class Handler(Generic[_I, _R]):
+class Handler[I, R]:
     """
     A kind of task, with the types of its input and its result. `@app.handler` makes one.
 
@@ -157,15 +151,15 @@ class Handler(Generic[_I, _R]):
     # -- the worker's code ----------------------------------------------------------------------
 
     @overload
-    def implement(self, function: Callable[[Task, _I], Awaitable[_R]]) -> Handler[_I, _R]: ...
+    def implement(self, function: Callable[[Task, I], Awaitable[R]]) -> Handler[I, R]: ...
     @overload
-    def implement(self, function: Callable[[BlockingTask, _I], _R]) -> Handler[_I, _R]: ...
+    def implement(self, function: Callable[[BlockingTask, I], R]) -> Handler[I, R]: ...
     @overload
     def implement(
-        self: Handler[None, _R],
-        function: Callable[[Task], Awaitable[_R]] | Callable[[BlockingTask], _R],
-    ) -> Handler[None, _R]: ...
-    def implement(self, function: Callable[..., Any]) -> Handler[Any, _R]:
+        self: Handler[None, R],
+        function: Callable[[Task], Awaitable[R]] | Callable[[BlockingTask], R],
+    ) -> Handler[None, R]: ...
+    def implement(self, function: Callable[..., Any]) -> Handler[Any, R]:
         """Decorate the function that runs this handler's tasks."""
         if self.function is not None:
             raise UsageError(f"handler {self.name} has a function already", hint="remove one")
@@ -180,12 +174,12 @@ class Handler(Generic[_I, _R]):
 
     @overload
     def on_failure(
-        self, function: Callable[[Task, _I, Failure], Awaitable[None]]
-    ) -> Callable[[Task, _I, Failure], Awaitable[None]]: ...
+        self, function: Callable[[Task, I, Failure], Awaitable[None]]
+    ) -> Callable[[Task, I, Failure], Awaitable[None]]: ...
     @overload
     def on_failure(
-        self, function: Callable[[BlockingTask, _I, Failure], None]
-    ) -> Callable[[BlockingTask, _I, Failure], None]: ...
+        self, function: Callable[[BlockingTask, I, Failure], None]
+    ) -> Callable[[BlockingTask, I, Failure], None]: ...
     def on_failure(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Decorate a function that runs, as a task, after a task has ended without a result."""
         if self.hook is not None:
@@ -201,32 +195,32 @@ class Handler(Generic[_I, _R]):
     # -- creating tasks -------------------------------------------------------------------------
 
     @overload
-    def submit(self, by: _Async, value: _I, /, **options: Unpack[Options]) -> _Soon[str]: ...
+    def submit(self, by: _Async, value: I, /, **options: Unpack[Options]) -> _Soon[str]: ...
     @overload
-    def submit(self, by: _Sync, value: _I, /, **options: Unpack[Options]) -> str: ...
-    def submit(self, by: _Async | _Sync, value: _I, /, **options: Unpack[Options]) -> Any:
+    def submit(self, by: _Sync, value: I, /, **options: Unpack[Options]) -> str: ...
+    def submit(self, by: _Async | _Sync, value: I, /, **options: Unpack[Options]) -> Any:
         """Create a task, and return its id. The task goes on whatever becomes of the caller."""
         return Submission(self, by, options).submit(value)
 
     @overload
     def submit_many(
-        self, by: _Async, values: Iterable[_I], /, **options: Unpack[Options]
+        self, by: _Async, values: Iterable[I], /, **options: Unpack[Options]
     ) -> _Soon[list[str]]: ...
     @overload
     def submit_many(
-        self, by: _Sync, values: Iterable[_I], /, **options: Unpack[Options]
+        self, by: _Sync, values: Iterable[I], /, **options: Unpack[Options]
     ) -> list[str]: ...
     def submit_many(
-        self, by: _Async | _Sync, values: Iterable[_I], /, **options: Unpack[Options]
+        self, by: _Async | _Sync, values: Iterable[I], /, **options: Unpack[Options]
     ) -> Any:
         """Check all values, create a task for each, and return the ids in that order."""
         return Submission(self, by, options).submit_many(values)
 
     @overload
-    def run(self, by: _Async, value: _I, /, **options: Unpack[Options]) -> _Soon[_R]: ...
+    def run(self, by: _Async, value: I, /, **options: Unpack[Options]) -> _Soon[R]: ...
     @overload
-    def run(self, by: _Sync, value: _I, /, **options: Unpack[Options]) -> _R: ...
-    def run(self, by: _Async | _Sync, value: _I, /, **options: Unpack[Options]) -> Any:
+    def run(self, by: _Sync, value: I, /, **options: Unpack[Options]) -> R: ...
+    def run(self, by: _Async | _Sync, value: I, /, **options: Unpack[Options]) -> Any:
         """Create a task, and return its result. Raises TaskFailed if it ends without one."""
         return Submission(self, by, options).run(value)
 
@@ -234,46 +228,46 @@ class Handler(Generic[_I, _R]):
     def map(
         self,
         by: _Async,
-        values: Iterable[_I],
+        values: Iterable[I],
         /,
         *,
         return_exceptions: Literal[False] = False,
         **options: Unpack[Options],
-    ) -> _Soon[list[_R]]: ...
+    ) -> _Soon[list[R]]: ...
     @overload
     def map(
         self,
         by: _Sync,
-        values: Iterable[_I],
+        values: Iterable[I],
         /,
         *,
         return_exceptions: Literal[False] = False,
         **options: Unpack[Options],
-    ) -> list[_R]: ...
+    ) -> list[R]: ...
     @overload
     def map(
         self,
         by: _Async,
-        values: Iterable[_I],
+        values: Iterable[I],
         /,
         *,
         return_exceptions: bool,
         **options: Unpack[Options],
-    ) -> _Soon[list[_R | TaskFailed]]: ...
+    ) -> _Soon[list[R | TaskFailed]]: ...
     @overload
     def map(
         self,
         by: _Sync,
-        values: Iterable[_I],
+        values: Iterable[I],
         /,
         *,
         return_exceptions: bool,
         **options: Unpack[Options],
-    ) -> list[_R | TaskFailed]: ...
+    ) -> list[R | TaskFailed]: ...
     def map(
         self,
         by: _Async | _Sync,
-        values: Iterable[_I],
+        values: Iterable[I],
         /,
         *,
         return_exceptions: bool = False,
@@ -289,16 +283,16 @@ class Handler(Generic[_I, _R]):
 
     @overload
     def schedule(
-        self, m: Session, cron: str, value: _I, /, *, timezone: str | None = None,
+        self, m: Session, cron: str, value: I, /, *, timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> _Soon[str]: ...  # fmt: skip
     @overload
     def schedule(
-        self, m: Blocking, cron: str, value: _I, /, *, timezone: str | None = None,
+        self, m: Blocking, cron: str, value: I, /, *, timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> str: ...  # fmt: skip
     def schedule(
-        self, m: Session | Blocking, cron: str, value: _I, /, *, timezone: str | None = None,
+        self, m: Session | Blocking, cron: str, value: I, /, *, timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> Any:  # fmt: skip
         """
@@ -342,9 +336,9 @@ class Handler(Generic[_I, _R]):
     # -- existing tasks -------------------------------------------------------------------------
 
     @overload
-    def result(self, m: Session, task: Named, /, timeout_s: float | None = None) -> _Soon[_R]: ...
+    def result(self, m: Session, task: Named, /, timeout_s: float | None = None) -> _Soon[R]: ...
     @overload
-    def result(self, m: Blocking, task: Named, /, timeout_s: float | None = None) -> _R: ...
+    def result(self, m: Blocking, task: Named, /, timeout_s: float | None = None) -> R: ...
     def result(self, m: Session | Blocking, task: Named, /, timeout_s: float | None = None) -> Any:
         """Wait for the result of one of this handler's tasks, as `m.result` does."""
 

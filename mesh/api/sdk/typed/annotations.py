@@ -77,7 +77,7 @@ def _evaluated(hint: Any, namespace: dict[str, Any]) -> Any:
             hint = eval(hint, namespace)  # noqa: S307 - the program's own annotation
         elif module := sys.modules.get(hint.__forward_module__ or ""):
             hint = eval(hint.__forward_arg__, namespace | vars(module))  # noqa: S307 - likewise
-        elif sys.version_info >= (3, 14) and getattr(hint, "__owner__", None):
+        elif getattr(hint, "__owner__", None):
             hint = hint.evaluate()
         else:
             hint = hint.__forward_arg__

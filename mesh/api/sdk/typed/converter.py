@@ -2,7 +2,7 @@
 Sending and receiving the values of one annotation.
 
 We walk an annotation ourselves, since neither Pydantic nor cattrs takes a tag to a place within a
-value. Pydantic's `TypeAdapter` also lacks attrs classes and, on Python 3.11, `typing.TypedDict`.
+value. Pydantic's `TypeAdapter` also lacks attrs classes.
 """
 
 from __future__ import annotations

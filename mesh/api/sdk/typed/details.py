@@ -17,14 +17,14 @@ import json
 import zlib
 from collections.abc import Mapping
 from datetime import datetime, time
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from mesh.core.errors import UsageError
 from mesh.core.json_values import DETAILS_BYTES_MAX, VALUE_BYTES_MAX
 
-Details: TypeAlias = Mapping[str, Any]
+type Details = Mapping[str, Any]
 #: A field's name, or any other member's position.
-Place: TypeAlias = str | int
+type Place = str | int
 
 NO_DETAILS: Final[Details] = {}
 #: The name of a union's member, or of a subclass.

@@ -71,13 +71,13 @@ def unpacked(value: Any) -> Any:
         if value.startswith(_PACKED):
             try:
                 value = base64.b64decode(value.removeprefix(_PACKED), validate=True).decode()
-            except (binascii.Error, ValueError):
+            except binascii.Error, ValueError:
                 return value
         if value.lstrip()[:1] not in {"{", "[", '"'}:
             return value
         try:
             value = json.loads(value)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return value
     return value
 
@@ -113,7 +113,7 @@ def instant(value: Any) -> int | None:
         parsed = datetime.fromisoformat(text(value).strip())
         parsed = parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)
         return round(parsed.timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -42,7 +42,7 @@ def is_export(text: str) -> bool:
     """Whether the first line of *text* is a JSON line of `mesh export` output."""
     try:
         first = json.loads(text.lstrip().partition("\n")[0])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return isinstance(first, dict) and first.keys() >= _REQUIRED_KEYS
 
@@ -179,5 +179,5 @@ def _milliseconds(value: Any) -> Any:
     """Convert an ISO 8601 timestamp to Unix milliseconds; return any other value unchanged."""
     try:
         return parse_nanoseconds(value) // 1_000_000
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return value

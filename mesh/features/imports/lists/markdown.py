@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from crdt.classes import define, field
 from mesh.features.imports.items import Item
@@ -56,7 +56,7 @@ class Block:
 
 
 #: A line's text, the block that it belongs to, and whether it is that block's first line.
-Line: TypeAlias = tuple[str, Block | None, bool]
+type Line = tuple[str, Block | None, bool]
 
 
 def lines_of(text: str, parsed: ParsedList, *, nests_fences: bool = False) -> Iterator[Line]:

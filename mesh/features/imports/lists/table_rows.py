@@ -333,7 +333,7 @@ def _number(column: _Column, cell: str) -> int | None:
         percent = float(cell.removesuffix("%").replace(",", "."))
         percent *= 100 if column.is_fraction else 1
         return round(percent) if 0 <= percent <= 100 else None
-    except (UsageError, ValueError):
+    except UsageError, ValueError:
         return None
 
 

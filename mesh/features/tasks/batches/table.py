@@ -147,9 +147,7 @@ async def export(context: Context, args: ExportArgs) -> tree_export.Export:
     return {"count": count, "text": None}
 
 
-async def _rows(
-    context: Context, tasks: list[WorknodeId]
-) -> AsyncGenerator[table_formats.Row, None]:
+async def _rows(context: Context, tasks: list[WorknodeId]) -> AsyncGenerator[table_formats.Row]:
     node = context.node
     slices = query_slices(node)
     for number, task in enumerate(tasks):

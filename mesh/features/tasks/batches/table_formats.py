@@ -71,12 +71,12 @@ def _has_keys(value: Json) -> bool:
     return isinstance(value, dict) and bool(value)
 
 
-async def json_lines(rows: AsyncIterator[Row]) -> AsyncGenerator[str, None]:
+async def json_lines(rows: AsyncIterator[Row]) -> AsyncGenerator[str]:
     async for row in rows:
         yield json_line(row)
 
 
-async def csv_lines(context: Context, rows: AsyncIterator[Row]) -> AsyncGenerator[str, None]:
+async def csv_lines(context: Context, rows: AsyncIterator[Row]) -> AsyncGenerator[str]:
     """Yield the header and the rows. The header needs every row, so the rows wait in a file."""
     inputs = _Columns("input")
     results = _Columns("result")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from attrs import evolve
 
@@ -22,7 +22,7 @@ from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice, Offers
 
 #: The filters to try in turn. The offers of each are built when they are first needed.
-_Passes: TypeAlias = Sequence[tuple[TaskFilter, Callable[[], Offers]]]
+type _Passes = Sequence[tuple[TaskFilter, Callable[[], Offers]]]
 
 
 class Selection(NamedTuple):

@@ -12,7 +12,7 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from mesh.worker.git.branches.change import Change
 from mesh.worker.git.clones.repository import Repository
@@ -38,7 +38,7 @@ class Side(NamedTuple):
 
 
 #: The versions of each unmerged file, by path and by git's stage number.
-Unmerged: TypeAlias = Mapping[str, Mapping[str, Side]]
+type Unmerged = Mapping[str, Mapping[str, Side]]
 
 
 def unresolved(worktree: Worktree, tree: str) -> Unmerged:

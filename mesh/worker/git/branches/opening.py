@@ -37,7 +37,7 @@ class Opening:
             return None
         try:
             return cls(**json.loads((directory / _FILE).read_text()))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return None
 
     def write(self, worktree: Worktree) -> None:

@@ -25,9 +25,9 @@ def read_state(common: Path) -> dict[str, Any] | None:
         state = json.loads(path.read_bytes())
         if isinstance(state["git"], dict) and isinstance(state["values"], dict):
             return dict(state)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         pass
     # Going on without it could mean without the sandbox and the check.
     raise Precondition(

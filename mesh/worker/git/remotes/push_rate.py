@@ -191,7 +191,7 @@ class PushRate:
     def _recent(self) -> list[float]:
         try:
             times = list(map(float, json.loads(self._path.read_bytes())))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return []
         # A clock that is set back must not stop all pushes until it has caught up.
         now_s = self.repository.clock.wall()

@@ -47,7 +47,7 @@ def load(text: str) -> Mapping[str, Any]:
     try:
         # Git's output was decoded by the locale, which need not be UTF-8.
         root = yaml.compose(text.encode(errors="surrogateescape").decode(), yaml.BaseLoader)
-    except (yaml.YAMLError, ValueError, RecursionError):
+    except yaml.YAMLError, ValueError, RecursionError:
         raise Unreadable("it is not one valid YAML document in UTF-8") from None
     return table(build(root, 0)) if root else {}
 

@@ -35,7 +35,7 @@ async def do(mesh: SingleNode, task: str, command: str) -> str:
         args["force"] = True
     try:
         await mesh.do(name, **args)
-    except (Conflict, Precondition):
+    except Conflict, Precondition:
         return "refused"
     return str((await mesh.do("show", node=task))["status"])
 

@@ -34,7 +34,7 @@ async def try_update(member: Member, node: str, value: str, **more: object) -> b
             except Conflict as conflict:
                 # An earlier attempt may have succeeded without a response.
                 return f"live is {value!r}" in conflict.message
-            except (Unavailable, Unknown):
+            except Unavailable, Unknown:
                 await trio.lowlevel.checkpoint()
             else:
                 return True

@@ -172,14 +172,10 @@ class Client:
                 nursery.cancel_scope.cancel()
 
         sent = {name: value for name, value in arguments.items() if value is not None}
-        has_stopped = False
         try:
             self.nodes.run(listen)
-        except* (trio.Cancelled, trio.RunFinishedError, Unavailable):
-            has_stopped = True
-        # Before Python 3.11.4, an error that is raised in `except*` is wrapped in a group.
-        if has_stopped:
-            raise Unavailable("the node has stopped")
+        except* trio.Cancelled, trio.RunFinishedError, Unavailable:
+            raise Unavailable("the node has stopped") from None
 
     def echo(self, line: str) -> None:
         self.lines.append(line)

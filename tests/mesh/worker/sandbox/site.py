@@ -51,11 +51,11 @@ def own_network():
 
 
 def srt_path():
-    """Return the folders for PATH in which `make sandbox-tools` has put srt and its Node.js."""
-    folders = (SRT / "node/bin", SRT / "node_modules/.bin")
-    if not ((folders[1] / "srt").exists() and shutil.which("socat") and shutil.which("rg")):
+    """Return the folders for PATH that have the srt of `make sandbox-tools`, and Node.js."""
+    folder = SRT / "node_modules/.bin"
+    if not ((folder / "srt").exists() and shutil.which("socat") and shutil.which("rg")):
         pytest.skip("needs socat, ripgrep and `make sandbox-tools`")
-    return os.pathsep.join(map(str, folders))
+    return os.pathsep.join([str(folder), str(Path(shutil.which("node")).parent)])
 
 
 class _Files(SimpleHTTPRequestHandler):
