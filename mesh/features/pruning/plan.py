@@ -27,6 +27,7 @@ from mesh.replica.pruning.policy import Selection, select
 from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.declared import has_succeeded_hook
+from mesh.worknode.endings import Left
 from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
@@ -85,11 +86,18 @@ def _objection(
         return Stays.NEEDS_PERSON
     if has_succeeded_hook(store, item) and not is_undone(node, item):
         return Stays.NEEDS_PERSON
-    has_rest = node.tasks.rest_of(item, node.now().wall_ms) is not None
-    if phases.keeps(item) or has_rest or _awaits_on_failure(node, item):
+    if phases.keeps(item) or _has_needed_rest(node, item) or _awaits_on_failure(node, item):
         return Stays.NEEDED
     file = file_record(store, item)
     return Stays.LASTING if file is not None and _is_wanted(node, file) else None
+
+
+def _has_needed_rest(node: Node, item: WorknodeId) -> bool:
+    """A run that goes on learns of the pruning, so it keeps its task only for a lock."""
+    tasks = node.tasks
+    if (rest := tasks.rest_of(item, node.now().wall_ms)) is None:
+        return False
+    return rest.kind is not Left.RUN or tasks.has_lock(item)
 
 
 def _awaits_on_failure(node: Node, item: WorknodeId) -> bool:

@@ -13,7 +13,6 @@ from mesh.core.writes import ClaimTask, FinishTask
 from mesh.features.imports.items import Item, pack, title_key
 from mesh.triggers.control import View
 from mesh.triggers.triggers import SETTLE_MS, Triggers
-from mesh.worknode import outliving
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.api.bridging import bridge_setup
 from tests.mesh.api.sdk.serving import served
@@ -43,9 +42,7 @@ async def test_a_program_gets_an_error_for_a_pruned_result_and_reruns_nothing(tm
         assert await m.list(kind="task") == []
 
 
-async def test_waiting_callers_and_stopped_runs_learn_of_the_pruning(tmp_path, monkeypatch):
-    # A cancelled run would otherwise count as going on, which keeps its task.
-    monkeypatch.setattr(outliving, "UNHEARD_MS", 0)
+async def test_waiting_callers_and_stopped_runs_learn_of_the_pruning(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         task, other = await anna.new("a"), await anna.new("b")

@@ -8,7 +8,6 @@ from mesh.core.errors import Precondition
 from mesh.features.agents.registry import agent_writes, profile_field, profile_writes
 from mesh.features.pruning import keeper, service
 from mesh.node.clock import wall_ms
-from mesh.worknode import outliving
 from mesh.worknode.node_profile import profile_id
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.access.admissions import admit, reusable
@@ -105,9 +104,7 @@ async def test_a_map_stays_whole(mesh, name):
     assert all(id_bytes(it) in anna.node.replica.store.pruned_keys for it in (first, second, other))
 
 
-async def test_unlanded_work_incidents_and_the_last_landing_stay(mesh, monkeypatch):
-    # A cancelled run would otherwise count as going on, which keeps its task.
-    monkeypatch.setattr(outliving, "UNHEARD_MS", 0)
+async def test_unlanded_work_incidents_and_the_last_landing_stay(mesh):
     anna = mesh.anna
     old, despite, last, waiting = tasks = [await anna.new(title) for title in "abcd"]
     for task, digit in zip(tasks, "1234", strict=True):
