@@ -21,7 +21,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode import once
 from mesh.worknode.counterparts import Counterparts
 from mesh.worknode.parts import address_of, part_of
-from mesh.worknode.steps import continued_line, era_of, fresh_start_hlc
+from mesh.worknode.steps import continued_line, era_of, fresh_start_hlc, steps_by_signer
 from mesh.worknode.text import id_text
 
 
@@ -56,7 +56,18 @@ def _earlier_calls(node: Node, task: WorknodeId, own: once.Ticket) -> Iterator[o
         elif ticket.hlc < start_hlc or ticket.start.startswith(id_text(task)):
             yield ticket
     for other in node.services.get(Counterparts).of(node.replica, address):
-        yield from once.live_tickets(store.worknodes[other]) if store.exists(other) else ()
+        tickets = once.live_tickets(store.worknodes[other]) if store.exists(other) else []
+        # One with another input may have done other work, unless it has also tried this step.
+        if tickets and _has_tried(node.replica, other, own.step):
+            yield from tickets
+
+
+def _has_tried(replica: Replica, address: WorknodeId, step: str) -> bool:
+    """Whether a task or one of its parts has stored the step with this key, or its error."""
+    store = replica.store
+    parts = (it for it in store.tree.family(address) if part_of(store, it) is not None)
+    stored = (it for task in (address, *parts) for _, it in steps_by_signer(replica, task))
+    return any(once_key(it.name) == step for it in stored)
 
 
 def _questions(replica: Replica, task: WorknodeId) -> Iterator[OnceQuestion]:
