@@ -123,9 +123,11 @@ def _statements(path):
 
 
 def _statement(node, imports, markers):
-    name = (
-        ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", "")
-    )
+    match node:
+        case ast.Assign(targets=[target, *_]) | ast.TypeAlias(name=target):
+            name = ast.unparse(target)
+        case _:
+            name = getattr(node, "name", "")
     if hasattr(node, "decorator_list"):
         node.decorator_list = _without_harness(node.decorator_list)
     words = {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import inspect
 import re
 import threading
 from collections import Counter
@@ -98,7 +99,7 @@ def with_shared(function, context_class, attribute):
     async def async_tool(run: context_class):
         return await function(getattr(run, attribute))
 
-    chosen = async_tool if asyncio.iscoroutinefunction(function) else tool
+    chosen = async_tool if inspect.iscoroutinefunction(function) else tool
     chosen.__name__ = function.__name__
     return chosen
 

@@ -82,8 +82,8 @@ def test_the_guide_runs_and_a_bad_migration_returns_to_its_agent(shop):
 @pytest.mark.parametrize("is_confined", [False, True])
 def test_the_servers_of_an_ordinary_user_end_with_a_killed_worker(site, is_confined):
     nobody = {"user": 65_534, "group": 65_534, "extra_groups": []}
-    # The tests' own Python may be in root's home.
-    python = f"/usr/bin/python3.{sys.version_info.minor}"
+    # The links to the tests' own Python may be in root's home.
+    python = Path(sys.executable).resolve()
     probe = f"test -r {ROOT}/mesh && bwrap --unshare-all --ro-bind / / {python} -V"
     if subprocess.call(probe, shell=True, **nobody):
         pytest.skip("needs a checkout and a bubblewrap that other users can use")
