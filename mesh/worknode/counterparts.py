@@ -15,7 +15,8 @@ belong to one start, so a monthly loop has no rivals.
 - A hook's counterparts are the other hooks that have begun for its task, or for a counterpart of
   that task.
 
-A child finds its brood by the link to its maker, which is written only after a fresh start.
+Every child names its maker, by which it finds its brood. After a fresh start it also gets a link to
+the maker, so that a pruning keeps all counterparts together.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from mesh.core.step_keys import is_derived_key
 from mesh.worknode import once
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.declared import begun_hooks, handler_of, task_of_hook
-from mesh.worknode.made_tasks import linked_maker, made_by_era
+from mesh.worknode.made_tasks import known_maker, linked_maker, made_by_era
 from mesh.worknode.parts import address_of, part_of, place_of
 from mesh.worknode.reading import Readable
 from mesh.worknode.steps import fresh_start_hlc, line_in
@@ -37,6 +38,8 @@ from mesh.worknode.store import Store
 
 #: The tasks that are remembered. A guess: several of the largest maps.
 _REMEMBERED_MAX: Final = 100_000
+#: The makers without a link that are followed, since tasks may submit each other for ever. A guess.
+_UNLINKED_MAX: Final = 16
 
 
 class _Work(NamedTuple):
@@ -69,9 +72,12 @@ class _Brood:
 
 
 def derivation(store: Store, address: WorknodeId) -> list[WorknodeId]:
-    """Return *address*, the task whose hook or linked child it is, and so on."""
+    """Return *address*, the task whose hook or child it is, and so on."""
     found = {address: None}
-    while source := task_of_hook(store, address) or linked_maker(store, address):
+    while True:
+        maker_of = known_maker if len(found) <= _UNLINKED_MAX else linked_maker
+        if (source := task_of_hook(store, address) or maker_of(store, address)) is None:
+            break
         address = address_of(store, source)
         if address in found:
             break
@@ -104,7 +110,7 @@ class Counterparts:
         """
         Return a task's counterparts, those with its own input first.
 
-        Cost: O(1) without a fresh start; otherwise O(the children of the task's makers).
+        Cost: O(the task's makers) without a fresh start; otherwise O(their children).
         """
         store = replica.store
         found: list[WorknodeId] = []
@@ -162,9 +168,12 @@ class Counterparts:
         self, replica: Readable, child: WorknodeId, of_maker: list[WorknodeId]
     ) -> list[WorknodeId]:
         store = replica.store
-        self._follow(store)
-        maker = linked_maker(store, child)
+        maker = known_maker(store, child)
         assert maker is not None
+        starts = (fresh_start_hlc(store, it) for it in {maker, address_of(store, maker)})
+        if not (of_maker or any(starts)):
+            return []
+        self._follow(store)
         own = next((it for it in self._broods_of(replica, maker) if child in it.works), None)
         if own is None:
             return []

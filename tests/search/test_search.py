@@ -51,6 +51,16 @@ def test_programs_that_pay_in_many_ways_have_no_violation(more):
     search(155_001, 155_100, "--only=Orders", *more)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "seed",
+    [255_026, 455_133, 455_208, 455_234],
+    ids=["card after voucher", "voucher beside a hook", "child across a split", "grandchild"],
+)
+def test_an_order_that_was_once_paid_twice_is_paid_once(seed):
+    search(seed, seed, "--only=Orders")
+
+
 @pytest.mark.slow
 def test_new_scenarios_have_no_violation(campaign):
     for seed in campaign():

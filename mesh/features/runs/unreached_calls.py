@@ -12,9 +12,10 @@ by there. After a fresh start any call can, and those that a person was asked ab
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from capability.ids import WorknodeId
-from mesh.core.step_keys import OnceQuestion, once_key
+from mesh.core.step_keys import OnceQuestion, is_note, once_key
 from mesh.features.agents.questions import threads_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
@@ -30,23 +31,30 @@ def unreached_calls(node: Node, task: WorknodeId, own: once.Ticket) -> list[once
     Return the live tickets that the run with the ticket *own* has not reached.
 
     Return None if a person has already decided about its step. Cost: O(the tickets of the task and
-    its counterparts), and if any of them is in question, O(the task's steps and parts).
+    its counterparts), and if any of them is in question, O(the steps and parts of those tasks).
     """
     replica = node.replica
-    earlier = [it for it in _earlier_calls(node, task, own) if it.step != own.step]
-    if not earlier:
+    address = address_of(replica.store, task)
+    calls = chain(_own_calls(replica, task, own), _counterparts_calls(node, address, own.step))
+    if not (earlier := [it for it in calls if it.step != own.step]):
         return []
     questions = [it for it in _questions(replica, task) if not it.is_about_path]
     if any(it.step == own.step for it in questions):
         return None
     asked = {it.ticket for it in questions}
-    lines = (continued_line(replica, it, ()) for it in {task, address_of(replica.store, task)})
-    stored = {once_key(step.name) for line in lines for step in line.steps}
-    return [it for it in earlier if it.id not in asked and it.step not in stored]
+    steps = [step for it in {task, address} for step in continued_line(replica, it, ()).steps]
+    results = {once_key(it.name) for it in steps if not is_note(it.key)}
+    tried = {once_key(it.name) for it in steps}
+    # A stored error stands for a call of this start, but not for another start's call of that step.
+    return [
+        it
+        for it in earlier
+        if it.id not in asked and it.step not in (tried if it.start == own.start else results)
+    ]
 
 
-def _earlier_calls(node: Node, task: WorknodeId, own: once.Ticket) -> Iterator[once.Ticket]:
-    store = node.replica.store
+def _own_calls(replica: Replica, task: WorknodeId, own: once.Ticket) -> Iterator[once.Ticket]:
+    store = replica.store
     address = address_of(store, task)
     start_hlc = fresh_start_hlc(store, address)
     for ticket in once.live_tickets(store.worknodes[address]):
@@ -55,19 +63,27 @@ def _earlier_calls(node: Node, task: WorknodeId, own: once.Ticket) -> Iterator[o
                 yield ticket
         elif ticket.hlc < start_hlc or ticket.start.startswith(id_text(task)):
             yield ticket
-    for other in node.services.get(Counterparts).of(node.replica, address):
-        tickets = once.live_tickets(store.worknodes[other]) if store.exists(other) else []
-        # One with another input may have done other work, unless it has also tried this step.
-        if tickets and _has_tried(node.replica, other, own.step):
+
+
+def _counterparts_calls(node: Node, address: WorknodeId, step: str) -> Iterator[once.Ticket]:
+    """One with another input may have done other work, unless both tasks have tried one step."""
+    replica = node.replica
+    others = node.services.get(Counterparts).of(replica, address)
+    tried = {step, *_tried_steps(replica, address)} if others else set()
+    for other in filter(replica.store.exists, others):
+        tickets = once.live_tickets(replica.store.worknodes[other])
+        if tickets and step in _tried_steps(replica, other):
             yield from tickets
+        else:
+            yield from (it for it in tickets if it.step in tried)
 
 
-def _has_tried(replica: Replica, address: WorknodeId, step: str) -> bool:
-    """Whether a task or one of its parts has stored the step with this key, or its error."""
+def _tried_steps(replica: Replica, address: WorknodeId) -> set[str]:
+    """Return the keys of the steps whose results or errors a task or its parts have stored."""
     store = replica.store
     parts = (it for it in store.tree.family(address) if part_of(store, it) is not None)
     stored = (it for task in (address, *parts) for _, it in steps_by_signer(replica, task))
-    return any(once_key(it.name) == step for it in stored)
+    return {once_key(it.name) for it in stored}
 
 
 def _questions(replica: Replica, task: WorknodeId) -> Iterator[OnceQuestion]:

@@ -12,8 +12,17 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.worknode import once
 from mesh.worknode.counterparts import Counterparts, derived_tasks
 from mesh.worknode.lost_tickets import loss_for
-from mesh.worknode.made_tasks import link_write, linked_maker
+from mesh.worknode.made_tasks import known_maker, link_write, linked_maker, maker_write
 from mesh.worknode.parts import address_of
+
+
+async def name_maker(context: Context, maker: WorknodeId, children: Iterable[WorknodeId]) -> None:
+    """Another machine may start *maker* afresh meanwhile, and could not link these *children*."""
+    store = context.node.replica.store
+    unnamed = (it for it in children if store.exists(it) and known_maker(store, it) is None)
+    if writes := [maker_write(child, maker) for child in unnamed]:
+        with suppress(Denied):
+            await context.submit(writes)
 
 
 async def link_children(context: Context, maker: WorknodeId, made: Iterable[WorknodeId]) -> None:
