@@ -23,7 +23,7 @@ import anyio.from_thread
 import outcome
 import trio
 
-from mesh.api.sdk import link, loop
+from mesh.api.sdk import job_threads, link, loop
 from mesh.observe import processes
 from mesh.storage.home import Home
 from tests.nights.seams import replacing
@@ -63,6 +63,8 @@ class Seams:
             (trio.lowlevel, "start_thread_soon", self._start_thread),
             (anyio.from_thread, "run_sync", lambda *call, **_: clock.in_loop(*call)),
             (anyio.from_thread, "Future", VirtualFuture),
+            (job_threads, "call_soon_from_anywhere", lambda: clock.in_loop),
+            (job_threads, "Future", VirtualFuture),
             (logging.getLogger("mesh"), "handlers", [_Log(self.night)]),
             (logging.getLogger("mesh"), "propagate", False),
         ]
