@@ -54,10 +54,10 @@ def test_programs_that_pay_in_many_ways_have_no_violation(more):
 @pytest.mark.full
 @pytest.mark.parametrize(
     "seed",
-    [255_026, 455_133, 455_208, 455_234],
-    ids=["card after voucher", "voucher beside a hook", "child across a split", "grandchild"],
+    [255_026, 455_133, 455_208, 455_234, 655_062],
+    ids=["card after voucher", "voucher beside a hook", "across a split", "grandchild", "restart"],
 )
-def test_an_order_that_was_once_paid_twice_is_paid_once(seed):
+def test_each_order_is_paid_exactly_once(seed):
     search(seed, seed, "--only=Orders")
 
 
