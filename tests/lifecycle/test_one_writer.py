@@ -27,7 +27,11 @@ FIELDS = {"*STATUS", "'status'"} | {
 }
 #: The items that have a status and are no tasks, as the source names them.
 OTHER_ITEMS = {"agent", "alert", "marker", "message", "plan_id", "plan.id", "trigger_id"}
-OTHER_PLACES = {("features/automation/triggers.py", "node"), ("features/memory/handlers.py", "old")}
+OTHER_PLACES = {
+    ("features/automation/revoked_schedules.py", "trigger.node"),
+    ("features/automation/triggers.py", "node"),
+    ("features/memory/handlers.py", "old"),
+}
 
 
 def lifecycle_writes(text):

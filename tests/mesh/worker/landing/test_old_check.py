@@ -157,7 +157,8 @@ def test_a_reviewer_is_shown_the_failure_and_cannot_excuse_it(shop, nodes):
 
 
 def test_only_a_skip_that_follows_a_failed_check_is_flagged(worker):
-    member = worker(branch="main", check=f"{sys.executable} -B -m unittest")
+    # The exit code 5 says that there is no test, as on the target at first.
+    member = worker(branch="main", check=f"{sys.executable} -B -m unittest || test $? = 5")
     imports = "from unittest import TestCase, skip"
     test = rf"printf '{imports}\n%s\nclass T(TestCase):\n def test(s): s.fail()\n'"
     task = member.client.new("Task")
