@@ -1,5 +1,5 @@
 """
-Counterparts: tasks that the mesh has derived for the same work, before and after a fresh start.
+Counterparts: tasks that the mesh has derived for the same work, as around a fresh start.
 
 A fresh start gives a task new children, and a new hook. Each keeps its own call tickets, since
 shared ones would make siblings collide, and a refund with its charge. But a `once` step also reads
@@ -12,6 +12,10 @@ belong to one start, so a monthly loop has no rivals.
 
 - In each rival brood, a child's counterparts are those with its handler and input. If there is
   none, they are those with its handler whose inputs its own brood lacks.
+- Two runs of one start may pass different inputs at one place, after a crash or in a split. The
+  children of that place which no call had together are *contested*. A contested child and a sibling
+  with its handler are *alternatives*, unless a call had both: a loop may have changed its order.
+  Alternatives are counterparts, and each stands for the other in a rival brood.
 - A hook's counterparts are the other hooks that have begun for its task, or for a counterpart of
   that task.
 
@@ -21,7 +25,8 @@ the maker, so that a pruning keeps all counterparts together.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from itertools import combinations
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
@@ -30,7 +35,7 @@ from mesh.core.step_keys import is_derived_key
 from mesh.worknode import once
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.declared import begun_hooks, handler_of, task_of_hook
-from mesh.worknode.made_tasks import known_maker, linked_maker, made_by_era
+from mesh.worknode.made_tasks import Call, has_changed_call, known_maker, linked_maker, made_by_era
 from mesh.worknode.parts import address_of, part_of, place_of
 from mesh.worknode.reading import Readable
 from mesh.worknode.steps import fresh_start_hlc, line_in
@@ -64,11 +69,40 @@ class _Brood:
 
     maker: WorknodeId
     start: tuple[WorknodeId, str]
+    calls: dict[WorknodeId, set[Call]]
+    contested: list[WorknodeId]
     works: dict[WorknodeId, _Work] = field(factory=dict)
     children: dict[_Work, list[WorknodeId]] = field(factory=dict)
 
     def is_rival_of(self, other: _Brood) -> bool:
         return self is not other and (self.maker == other.maker or self.start != other.start)
+
+    def alternatives(self, children: Collection[WorknodeId]) -> list[WorknodeId]:
+        """Return those of *children*, which have one handler. For several, there may be more."""
+        if not (children and self.contested):
+            return []
+        handlers = {self.works[it].handler for it in children}
+        shared = set.intersection(*(self.calls[it] for it in children))
+        siblings = self.contested if set(children).isdisjoint(self.contested) else self.works
+        return [
+            it
+            for it in siblings
+            if it in self.works and self.works[it].handler in handlers
+            if shared.isdisjoint(self.calls[it])
+        ]
+
+
+def _contested(calls: dict[WorknodeId, set[Call]]) -> list[WorknodeId]:
+    places: dict[str, dict[frozenset[Call], list[WorknodeId]]] = {}
+    for child, its_calls in calls.items():
+        for place in {it.place for it in its_calls}:
+            places.setdefault(place, {}).setdefault(frozenset(its_calls), []).append(child)
+    found: set[WorknodeId] = set()
+    for groups in places.values():
+        for one, other in combinations(groups, 2):
+            if one.isdisjoint(other):
+                found.update(groups[one], groups[other])
+    return sorted(found)
 
 
 def derivation(store: Store, address: WorknodeId) -> list[WorknodeId]:
@@ -104,13 +138,14 @@ class Counterparts:
 
     _facts: dict[WorknodeId, _Facts] = field(factory=dict)
     _broods: dict[WorknodeId, list[_Brood]] = field(factory=dict)
+    _has_changed_call: dict[WorknodeId, bool] = field(factory=dict)
     _feed: ChangeFeed | None = None
 
     def of(self, replica: Readable, address: WorknodeId) -> list[WorknodeId]:
         """
         Return a task's counterparts, those with its own input first.
 
-        Cost: O(the task's makers) without a fresh start; otherwise O(their children).
+        Cost: O(the task's makers) if each has run only once; otherwise O(their children).
         """
         store = replica.store
         found: list[WorknodeId] = []
@@ -156,12 +191,13 @@ class Counterparts:
 
     def _follow(self, store: Store) -> None:
         self._feed = self._feed or ChangeFeed()
-        if self._feed.attach(store) or len(self._facts) + len(self._broods) > _REMEMBERED_MAX:
-            self._facts.clear()
-            self._broods.clear()
-        for item in self._feed.changed:
-            self._facts.pop(item, None)
-            self._broods.pop(item, None)
+        caches = self._facts, self._broods, self._has_changed_call
+        is_stale = self._feed.attach(store) or sum(len(it) for it in caches) > _REMEMBERED_MAX
+        for cache in caches:
+            if is_stale:
+                cache.clear()
+            for item in self._feed.changed:
+                cache.pop(item, None)
         self._feed.changed.clear()
 
     def _of_child(
@@ -171,26 +207,37 @@ class Counterparts:
         maker = known_maker(store, child)
         assert maker is not None
         starts = (fresh_start_hlc(store, it) for it in {maker, address_of(store, maker)})
-        if not (of_maker or any(starts)):
+        if not (of_maker or any(starts) or self._may_be_contested(store, maker)):
             return []
         self._follow(store)
         own = next((it for it in self._broods_of(replica, maker) if child in it.works), None)
         if own is None:
             return []
-        work = own.works[child]
+        handler = own.works[child].handler
         same: list[WorknodeId] = []
-        changed: list[WorknodeId] = []
+        changed = own.alternatives([child])
+        works = dict.fromkeys(own.works[it] for it in (child, *changed))
         broods = self._broods_below(replica, [address_of(store, maker), *of_maker])
         for rival in filter(own.is_rival_of, broods):
-            if work in rival.children:
-                same += rival.children[work]
-            else:
+            equal = [it for work in works for it in rival.children.get(work, ())]
+            same += equal
+            changed += rival.alternatives(equal)
+            if not all(work in rival.children for work in works):
                 changed += (
                     task
                     for task, other in rival.works.items()
-                    if other.handler == work.handler and other not in own.children
+                    if other.handler == handler and other not in own.children
                 )
         return [task for task in dict.fromkeys(same + changed) if task != child]
+
+    def _may_be_contested(self, store: Store, maker: WorknodeId) -> bool:
+        """Spares most makers their broods, which are built anew whenever the maker changes."""
+        if len(store.task_state(maker).claims) <= 1:
+            return False
+        self._follow(store)
+        if maker not in self._has_changed_call:
+            self._has_changed_call[maker] = has_changed_call(store.worknodes[maker])
+        return self._has_changed_call[maker]
 
     def _broods_below(self, replica: Readable, addresses: list[WorknodeId]) -> Iterator[_Brood]:
         """Yield the broods of these tasks, and of their parts of all eras."""
@@ -209,14 +256,15 @@ class Counterparts:
         return self._broods[maker]
 
     def _brood(
-        self, replica: Readable, maker: WorknodeId, era: str, made: list[WorknodeId]
+        self, replica: Readable, maker: WorknodeId, era: str, made: dict[WorknodeId, set[Call]]
     ) -> _Brood:
         store = replica.store
         if (part := part_of(store, maker)) is None:
-            brood = _Brood(maker, (maker, era))
+            start = maker, era
         else:
             line = line_in(replica, part.address, f"{part.era:x}", ())
-            brood = _Brood(maker, (part.address, line.era_of_children))
+            start = part.address, line.era_of_children
+        brood = _Brood(maker, start, made, _contested(made))
         for child in sorted(made):
             if is_derived_key(key := _key_of(store, child)):
                 work = _Work(self._facts_of(store, child).handler, key.rpartition(":")[2])

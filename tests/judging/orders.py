@@ -72,13 +72,21 @@ class Checkout:
     async def children(self, how: str, count: int, program: Program, refund: Program) -> None:
         """New code passes other inputs for the same work."""
         release = {"release": 2} if self.worker.is_new and how == "changing_map" else {}
-        jobs = [
+        jobs = [release | it for it in self._jobs(count, program, refund)]
+        await self._hand_out(how, await finished(self.task.step(f"list{self.at}", lambda: jobs)))
+
+    async def stamped_children(self, count: int, program: Program, refund: Program) -> None:
+        """Each run passes other inputs, as if it read a clock outside any step."""
+        jobs = self._jobs(count, program, refund)
+        await self._hand_out("map", [it | {"stamp": self.name} for it in jobs])
+
+    def _jobs(self, count: int, program: Program, refund: Program) -> list[Job]:
+        return [
             {"key": f"{self.job['key']}.{self.at}.{it}", "program": program, "refund": refund}
             for it in range(count)
         ]
-        jobs = await finished(
-            self.task.step(f"list{self.at}", lambda: [release | it for it in jobs])
-        )
+
+    async def _hand_out(self, how: str, jobs: list[Job]) -> None:
         try:
             if how.endswith("map"):
                 await finished(self.handler.map(self.task, jobs))

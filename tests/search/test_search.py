@@ -54,8 +54,14 @@ def test_programs_that_pay_in_many_ways_have_no_violation(more):
 @pytest.mark.full
 @pytest.mark.parametrize(
     "seed",
-    [255_026, 455_133, 455_208, 455_234, 655_062],
-    ids=["card after voucher", "voucher beside a hook", "across a split", "grandchild", "restart"],
+    [
+        pytest.param(255_026, id="card after voucher"),
+        pytest.param(455_133, id="voucher beside a hook"),
+        pytest.param(455_208, id="across a split"),
+        pytest.param(455_234, id="grandchild"),
+        pytest.param(655_062, id="restart"),
+        pytest.param(755_460, id="other inputs across a split"),
+    ],
 )
 def test_each_order_is_paid_exactly_once(seed):
     search(seed, seed, "--only=Orders")

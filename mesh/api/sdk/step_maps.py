@@ -20,6 +20,7 @@ from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.steps import Steps
 from mesh.api.sdk.typed.details import details_in, details_text
+from mesh.api.sdk.values import json_text
 from mesh.core.errors import MeshError, Pruned, UsageError
 from mesh.core.step_keys import CHILD_KEY, short_digest
 
@@ -79,7 +80,6 @@ class Maps:
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
-                scope.era = steps.line.era_of_children
                 scope.function_name = "task.map"
                 with self._run.observer.computing(scope):
                     outcomes = await self._outcomes(scope, children)
@@ -112,12 +112,24 @@ class Maps:
             await self._run.check_for_stop()
         return sorted(outcomes, key=lambda it: it.index)
 
-    def place_of(self, scope: Scope) -> str:
-        """Return a text that is the same for this step in each run, and differs from all others."""
-        return short_digest(f"{self._run.id} {self._steps.line.era_of_children} {scope.key}")
+    def begin_creation(self, scope: Scope, inputs: list[Any], *, is_map: bool) -> str:
+        """
+        Note on *scope* what the node needs to know the counterparts of its children.
+
+        Return a text that is the same for this step in each run, and differs from all others.
+        """
+        era = self._steps.line.era_of_children
+        place = short_digest(f"{self._run.id} {era} {scope.key}")
+        scope.origin = {"era": era} if is_map else {}
+        if not self._steps.line.has_old_node:
+            # The digest of a step's arguments would only sample a long list.
+            texts = (json_text(value, f"input {index}") for index, value in enumerate(inputs))
+            digest = short_digest(" ".join(map(short_digest, texts)))
+            scope.origin |= {"place": place, "inputs": digest}
+        return place
 
     def _batch(self, scope: Scope, children: Children, under: str) -> Batch:
-        place = self.place_of(scope)
+        place = self.begin_creation(scope, children.inputs, is_map=True)
         return Batch(
             self._waits,
             self._run.link,

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import nullcontext, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
-from mesh.worknode.made_tasks import FIRST_ERA, awaiting_writes, note_writes, submission_writes
+from mesh.worknode.made_tasks import (
+    FIRST_ERA,
+    Call,
+    awaiting_writes,
+    mapping_writes,
+    note_writes,
+    submission_writes,
+)
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.steps import continued_line, fresh_start_hlc
+from mesh.worknode.store import Store
 from mesh.worknode.text import id_bytes
 
 
@@ -34,17 +42,29 @@ def maker_of(context: Context, made_by: str | None) -> WorknodeId | None:
     return next((task for task, claim in held.items() if claim.session == job), None)
 
 
-async def note_made(
-    context: Context, task: WorknodeId, items: Iterable[WorknodeId], era: str | None = None
-) -> None:
+async def note_made(context: Context, task: WorknodeId, items: Iterable[WorknodeId]) -> None:
     """Call it in the `one_entry` block that creates *items*, so that no crash comes between."""
     store = context.node.replica.store
-    outside = (item for item in items if task not in ancestors_of(store, item))
     record = store.worknodes.get(task)
-    if record is not None and (writes := note_writes(record, task, outside, era)):
+    if record is not None and (writes := note_writes(record, task, _outside(store, task, items))):
         # An agent that may not write to its task can still create items.
-        with suppress(Denied) if era is None else nullcontext():
+        with suppress(Denied):
             await context.submit(writes)
+
+
+async def note_mapped(
+    context: Context, task: WorknodeId, items: list[WorknodeId], era: str, call: Call | None
+) -> None:
+    """Like `note_made`, for the children of a map of *task*."""
+    store = context.node.replica.store
+    outside = _outside(store, task, items)
+    record = store.worknodes.get(task)
+    if record is not None and (writes := mapping_writes(record, task, outside, era, call)):
+        await context.submit(writes)
+
+
+def _outside(store: Store, task: WorknodeId, items: Iterable[WorknodeId]) -> Iterator[WorknodeId]:
+    return (item for item in items if task not in ancestors_of(store, item))
 
 
 async def note_awaited(context: Context, task: WorknodeId, items: list[WorknodeId]) -> None:
@@ -53,11 +73,13 @@ async def note_awaited(context: Context, task: WorknodeId, items: list[WorknodeI
         await context.submit(writes)
 
 
-async def note_submitted(context: Context, task: WorknodeId, items: list[WorknodeId]) -> None:
+async def note_submitted(
+    context: Context, task: WorknodeId, items: list[WorknodeId], call: Call | None
+) -> None:
     """Like `note_made`, for the tasks that a fresh start of *task* would submit again."""
     replica = context.node.replica
     is_afresh = fresh_start_hlc(replica.store, task) != 0
     era = continued_line(replica, task, ()).era_of_children if is_afresh else FIRST_ERA
-    if writes := submission_writes(replica.store.worknodes[task], task, items, era):
+    if writes := submission_writes(replica.store.worknodes[task], task, items, era, call):
         with suppress(Denied):
             await context.submit(writes)

@@ -63,6 +63,12 @@ def _draw_program(dice, *, depth):
     return program + ([["think", dice.choice([1, 6])]] if dice.random() < 0.4 else [])
 
 
+def _with_stamps(program):
+    """Put the children last, since a replay after them would refuse their new inputs."""
+    stamped = [["stamped_children", *it[2:]] for it in program if it[0] == "children"]
+    return [it for it in program if it[0] != "children"] + stamped
+
+
 def _is_short(scenario):
     return len(scenario["tasks"]) <= 2
 
@@ -84,6 +90,8 @@ class Orders(Feature):
         for number in range(1 if is_short else 2):
             refund = [["pay", "by_text", 1, dice.choice([None, "lost"])]] * dice.randint(0, 1)
             program = _draw_program(dice, depth=0)
+            if scenario["seed"] % 3 == 1:
+                program = _with_stamps(program)
             jobs.append({"key": f"O{number}", "program": program, "refund": refund})
             # Most orders are under way at a fault.
             at = max(0, dice.choice(faults or [0]) - dice.choice([0.2, 0.8, 3, 5]))
