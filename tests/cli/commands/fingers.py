@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import contextmanager
+from typing import NamedTuple
 
 from tests.browser import Page
 
@@ -26,12 +27,30 @@ window.fetch = async (path, options) => {
   return response;
 };
 """
-#: A press that the page has let through reaches the document. A key ends any double tap.
+#: A press that the page has let through reaches the document. If a late response has moved the
+#: target meanwhile, the press is dropped. A key ends any double tap.
 _AIM = """
+const [target] = arguments;
 window.isPressed = false;
-document.addEventListener("click", () => { window.isPressed = true; }, {once: true});
+document.removeEventListener("click", window.checkAim, true);
+window.checkAim = (event) => {
+  window.isPressed = target.contains(event.target);
+  if (window.isPressed) return;
+  event.preventDefault();
+  event.stopPropagation();
+};
+document.addEventListener("click", window.checkAim, {once: true, capture: true});
 dispatchEvent(new KeyboardEvent("keydown", {key: "Shift"}));
 """
+
+
+class SecondTap(NamedTuple):
+    page: TouchedPage
+    point: list[float]
+    at_s: float
+
+    def __call__(self):
+        self.page.tap_at(self.point, self.at_s)
 
 
 class TouchedPage(Page):
@@ -57,10 +76,11 @@ class TouchedPage(Page):
         """Tap a control, and return what taps the same place half a second later."""
 
         def tap():
-            point, at_s = self.centre(selector, text), time.time()
-            self.run(_AIM)
+            target = self.one(selector, text)
+            point, at_s = self.run(_CENTRE, target), time.time()
+            self.run(_AIM, target)
             self.tap_at(point, at_s)
-            return self.run("return isPressed") and (lambda: self.tap_at(point, at_s + 0.5))
+            return self.run("return isPressed") and SecondTap(self, point, at_s + 0.5)
 
         return self.until(tap, f"a tap on {selector} {text!r}")
 

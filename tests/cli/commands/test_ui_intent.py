@@ -101,10 +101,8 @@ def a_moved_control_takes_no_press(page, node):
 
 def a_double_tap_on_a_link_only_opens_it(page, m):
     page.go("overview")
-    link = ".inbox .title", "hooli › order 17"
-    tap_again = page.tap(*link)
-    x, y = page.centre(*link)
-    page.run(_PLACE, page.one("dialog button", "Yes"), x, y)
+    tap_again = page.tap(".inbox .title", "hooli › order 17")
+    page.run(_PLACE, page.one("dialog button", "Yes"), *tap_again.point)
     tap_again()
 
     assert not page.run("return isPressed")
