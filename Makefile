@@ -83,6 +83,7 @@ generate: $(READY)
 	@$(BIN)/python -m tools.settings_reference
 	@$(BIN)/python -m tools.kinds_reference
 	@$(BIN)/python -m tools.limits_reference
+	@$(BIN)/python -m tools.races_reference
 
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)

@@ -71,6 +71,7 @@ _REVOKE: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
+    race="grant",
     has_custom_command=True,
     help="Revoke the permissions of a node, an agent or a ticket.",
     text="First shows which writes will become invalid, by author and item. Writes that this node "
@@ -137,6 +138,7 @@ _RECOVER: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
+    race="grant",
     has_custom_command=True,
     help="Regain control of the mesh after its root key is lost or stolen.",
     text="Uses the recovery code to give this node every permission and to revoke the founder's "
@@ -192,6 +194,7 @@ _ADOPT: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
+    race="grant",
     has_custom_command=True,
     help="Restore writes that became invalid when their author was revoked.",
     text=(
@@ -242,6 +245,7 @@ _ROLE: Final = Operation(
         ),
     ),
     effect="write",
+    race="whole_definition",
     help="Create a role or change its permissions.",
     text="Applies to future tickets and grants in the whole mesh. Existing grants are unchanged.",
     answer=_ROLE_ANSWER,
@@ -326,6 +330,7 @@ _GRANT: Final = Operation(
         ),
     ),
     effect="write",
+    race="grant",
     help="Grant a member additional permissions.",
     text="Example: `mesh grant laptop TASK` lets that node read and write one task for an hour, "
     "without delegating. Grants only add permissions; `mesh revoke` removes them.",
@@ -358,6 +363,7 @@ _RESTRICT: Final = Operation(
         ),
     ),
     effect="write",
+    race="grant",
     help="Limit an agent on this machine to the permissions of a role.",
     text="Example: `mesh restrict ada --role implementation`. A later call replaces the role.",
     answer="the role, with the permissions that the session now has",

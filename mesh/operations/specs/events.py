@@ -77,6 +77,7 @@ FAMILY: Final = Family(
                 ),
             ),
             effect="write",
+            race="whole_definition",
             help=(
                 "Set a filter on a subtree's events, to reduce the noise in the event "
                 "stream of `mesh watch --outside`."
@@ -105,6 +106,7 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:remove",
             (_NODE,),
             effect="write",
+            race="whole_definition",
             help=(
                 "Remove the filter that hides some of a subtree's events from `mesh watch "
                 "--outside`."

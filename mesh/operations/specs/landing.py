@@ -89,9 +89,12 @@ def _write(
     refusal: tuple[int, str],
     *arguments: Argument,
     answer: str = "the task",
+    race: str,
 ) -> Operation:
     step = _read(name, handler, help_, answer, *arguments)
-    return step._replace(effect="write", needs="CLAIM and WRITE", errors=(refusal, _DENIED))
+    return step._replace(
+        effect="write", race=race, needs="CLAIM and WRITE", errors=(refusal, _DENIED)
+    )
 
 
 _DIFF: Final = Operation(
@@ -120,6 +123,7 @@ _LINK: Final = Operation(
         ),
     ),
     effect="write",
+    race="one_value",
     help="Link this git repository to a project.",
     answer="the project",
     needs="WRITE",
@@ -156,6 +160,7 @@ _STEPS: Final = (
         _COMMAND,
         answer="`branch, recorded_branch, change, prerequisites, former_bases, waits_for, "
         "is_refused`",
+        race="attempt",
     ),
     _write(
         "change_record",
@@ -188,6 +193,7 @@ _STEPS: Final = (
             help="Text to append to the result summary that the agent reported.",
         ),
         answer="`repository, base, bases, commit, by`",
+        race="attempt",
     ),
     _read(
         "landing_credits",
@@ -267,6 +273,7 @@ _STEPS: Final = (
         _TASK,
         _DELIVERED,
         _PROCESS,
+        race="as_claim",
     ),
     _write(
         "landing_receipt",
@@ -308,6 +315,7 @@ _STEPS: Final = (
             help="The arguments of `file_upload`, to attach the check's output in the same entry.",
         ),
         _PROCESS,
+        race="delivery",
     ),
     _write(
         "landing_wait",
@@ -320,6 +328,7 @@ _STEPS: Final = (
         Argument("hint", default="", bytes_max=4_000, help="The next step."),
         _flag("needs_person", "Only a person can remove the obstacle."),
         answer="`code, message, hint, needs_person, since, by`",
+        race="repeats_git",
     ),
     _read(
         "landing_last",
@@ -366,6 +375,7 @@ _STEPS: Final = (
             help="Which of set_up, services, passed_here, sealed and setup_failed hold.",
         ),
         answer="`blame, passes_on, is_environment`",
+        race="repeats_git",
     ),
     _write(
         "landing_release",
@@ -373,6 +383,7 @@ _STEPS: Final = (
         ("Give up merging a task's work, and put the task back into the merge queue."),
         _NO_TASK,
         _TASK,
+        race="delivery",
     ),
     _write(
         "landing_accept",
@@ -393,6 +404,7 @@ _STEPS: Final = (
             "merged",
             ("The last git commit of the task's work, which was merged into the target branch."),
         ),
+        race="delivery",
     ),
     _write(
         "landing_reject",
@@ -417,6 +429,7 @@ _STEPS: Final = (
             help="Why it returns. Only `check` and `refused` use an attempt.",
         ),
         Argument("files", "texts", default=(), help="The files that conflict."),
+        race="delivery",
     ),
     _write(
         "landing_push",
@@ -426,6 +439,7 @@ _STEPS: Final = (
         _TASK,
         _text("commit", "The commit.", required=True),
         answer="nothing",
+        race="adds_record",
     ),
     _write(
         "landing_left_out",
@@ -438,6 +452,7 @@ _STEPS: Final = (
         Argument("reviewers", "texts", default=(), help="The forge's users whose text it has."),
         _flag("diverges", "The commit does not build on the one that has landed."),
         answer="whether it was recorded",
+        race="adds_record",
     ),
     _write(
         "landing_reopen",
@@ -456,6 +471,7 @@ _STEPS: Final = (
             ),
             required=True,
         ),
+        race="revert",
     ),
     _read(
         "lander_show",
@@ -492,6 +508,7 @@ _STEPS: Final = (
         ),
         _FILE,
         answer="as `lander_show`",
+        race="one_process",
     ),
     _write(
         "lander_advance",
@@ -528,6 +545,7 @@ _STEPS: Final = (
             ),
         ),
         answer="`advanced`",
+        race="repeats_git",
     ),
     _write(
         "lander_unpublished",
@@ -537,6 +555,7 @@ _STEPS: Final = (
         *_ROLE,
         _flag("needs_merge", "It has such commits."),
         answer="as `lander_show`",
+        race="repeats_git",
     ),
     _read(
         "lander_audit",

@@ -68,6 +68,7 @@ _DECIDE: Final = Operation(
         _UNDER,
     ),
     effect="write",
+    race="adds_item",
     acts=True,
     help=("Record a decision and its reasons, for other agents and people to look up."),
     text="It is linked to the tasks that you have claimed. Example: `mesh decide 'Which "
@@ -87,6 +88,7 @@ _REMEMBER: Final = Operation(
         _UNDER,
     ),
     effect="write",
+    race="adds_item",
     acts=True,
     help="Record a note that all agents and people can look up.",
     text="`mesh archive` removes it.",
@@ -127,6 +129,7 @@ _ERROR_ADD: Final = Operation(
         _UNDER,
     ),
     effect="write",
+    race="adds_item",
     acts=True,
     help="Record an error and its fix.",
     text="Errors that differ only in paths, numbers and addresses share one record, so a fix "
@@ -179,6 +182,7 @@ _TELL: Final = Operation(
         ),
     ),
     effect="write",
+    race="comment",
     acts=True,
     help="Send a message to an agent, a machine, the agent working on a task, or everyone.",
     text="A message to a task corrects it: the agent of `mesh work` gets one more turn before it "
@@ -309,6 +313,7 @@ _REGISTER: Final = Operation(
         Argument("capabilities", "texts", default=(), help="The agent's capabilities."),
     ),
     effect="write",
+    race="adds_item",
     acts=True,
     is_command=False,
     help="Register an agent before it claims its first task.",
@@ -329,6 +334,7 @@ _EMIT: Final = Operation(
         Argument("about", value="ITEM", help="The task or other item that the event is about."),
     ),
     effect="write",
+    race="adds_item",
     acts=True,
     help="Publish a custom event.",
     text="The event is stored below `events` as a report whose title is TYPE, and watchers see it "

@@ -97,6 +97,7 @@ GATES: Final = Family(
                 _ON,
             ),
             effect="write",
+            race="whole_policy",
             help="Add a gate: a check that tasks must pass before they are completed.",
             answer=_GATE,
             needs="PLAN",
@@ -116,6 +117,7 @@ GATES: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON._replace(is_limit=True)),
             effect="write",
+            race="whole_policy",
             help="Remove a gate, so that later deliveries need not pass it.",
             answer="the removed gate",
             needs="PLAN",
@@ -189,6 +191,7 @@ GATES: Final = Family(
             ),
             acts=True,
             effect="write",
+            race="attempt",
             is_command=False,
             help="Record whether a task's delivery passed its gates.",
             answer="the task that was checked",
@@ -258,6 +261,7 @@ PLANS: Final = Family(
                 _PLAN_ON,
             ),
             effect="write",
+            race="whole_policy",
             help="Restrict which files the tasks in a subtree may change.",
             text="The plan starts in its first phase and replaces any existing plan on that item.",
             answer=_PLAN,
@@ -293,6 +297,7 @@ PLANS: Final = Family(
                 _PLAN_ON,
             ),
             effect="write",
+            race="one_value",
             help=(
                 "Switch to another phase of the project, such as design or build, in "
                 "which tasks may change other files."
@@ -327,6 +332,7 @@ PLANS: Final = Family(
                 ),
             ),
             effect="write",
+            race="adds_record",
             acts=True,
             help="Check whether your task's plan lets you change these files.",
             text="A violation is reported to the planner, as it is by the coding agent and git "
@@ -387,6 +393,7 @@ _SET: Final = Operation(
         _EACH_TENANT,
     ),
     effect="write",
+    race="budget",
     help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),
     text="The budget keeps the limits and the period that you do not name. At 80 % of a limit, "
     "nodes raise an alert. At 100 %, no new claim is accepted, and running work stops. Nodes that "
@@ -414,6 +421,7 @@ _REMOVE: Final = Operation(
     "mesh.features.policy.budgets:remove",
     (_ITEM, _EACH_TENANT),
     effect="write",
+    race="whole_policy",
     help="Remove the budget of a subtree.",
     answer="`id, short, title`",
     needs="PLAN",
@@ -435,6 +443,7 @@ _RATE: Final = Operation(
         _EACH_TENANT,
     ),
     effect="write",
+    race="whole_policy",
     help="Limit how often a subtree's tasks start, over all machines.",
     text="Further tasks wait until earlier starts have left the period. No budget changes. Nodes "
     "that are cut off from each other may each use the whole rate. Example: `mesh budget rate "
@@ -509,6 +518,7 @@ RECORD: Final = Operation(
         _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),
     effect="write",
+    race="adds_record",
     acts=True,
     help="Record the model tokens and money that an attempt at a task has used.",
     text=(
@@ -534,6 +544,7 @@ _CORRECT: Final = Operation(
         _count("run", "The run's number in `mesh show`. Needed if there are several."),
     ),
     effect="write",
+    race="one_value",
     help="Correct the cost or tokens that were recorded for a run.",
     text="The values replace what the agent has reported, in budgets and reports. Example: `mesh "
     "usage correct 4ozx --cost 0.42`.",

@@ -15,7 +15,9 @@ def _flag(name: str, help_: str) -> Argument:
     return Argument(name, "flag", default=False, help=help_)
 
 
-def _write(name: str, handler: str, help_: str, answer: str, *arguments: Argument) -> Operation:
+def _write(
+    name: str, handler: str, help_: str, answer: str, *arguments: Argument, race: str
+) -> Operation:
     return Operation(
         name,
         f"mesh.features.{handler}",
@@ -23,6 +25,7 @@ def _write(name: str, handler: str, help_: str, answer: str, *arguments: Argumen
         help_,
         answer=answer,
         effect="write",
+        race=race,
         needs="CLAIM and WRITE",
         errors=((4, "the task has changed, or is claimed"), (6, "permission denied")),
         is_command=False,
@@ -47,6 +50,7 @@ PULL_REQUEST_STEPS: Final = (
         _flag("take_over", "Replace any other writer."),
         _flag("resign", "Give the duty up."),
         _text("process", "The caller's OS process.", required=False),
+        race="one_process",
     ),
     Operation(
         "pull_request_tasks",
@@ -79,6 +83,7 @@ PULL_REQUEST_STEPS: Final = (
         _TASK,
         _FIELDS,
         _text("delivered", "The delivery that it now has. Releases the claim.", required=False),
+        race="pull_request",
     ),
     _write(
         "pull_request_return",
@@ -93,6 +98,7 @@ PULL_REQUEST_STEPS: Final = (
         Argument("cause", default="review", choices=("review", "conflict", "stale"), help="Why."),
         Argument("files", "texts", default=(), help="The files that conflict."),
         _text("question", "What a person must decide first.", required=False, bytes_max=4_000),
+        race="pull_request",
     ),
     _write(
         "pull_request_resume",
@@ -101,6 +107,7 @@ PULL_REQUEST_STEPS: Final = (
         "the task",
         _TASK,
         _FIELDS,
+        race="as_answer",
     ),
     _write(
         "pull_request_merged",
@@ -112,6 +119,7 @@ PULL_REQUEST_STEPS: Final = (
         _text("commit", "The commit that the forge made."),
         _text("tree", "The tree of that commit, if it is known.", required=False),
         _text("head", "The last commit of the pull request."),
+        race="pull_request",
     ),
     _write(
         "issue_task",
@@ -129,5 +137,6 @@ PULL_REQUEST_STEPS: Final = (
         _text("author", "Who opened it.", required=False),
         _text("title", "Its title.", bytes_max=2_000),
         Argument("description", default="", help="Its text."),
+        race="as_update",
     ),
 )

@@ -69,6 +69,7 @@ _VIEW_SAVE: Final = Operation(
     "mesh.features.query.saved_views:save",
     (_NAME, *(_LIST_ARGUMENTS[name] for name in ("where", "sort", "fields", "under"))),
     effect="write",
+    race="whole_definition",
     help="Save a query under a name, for all members.",
     text="An existing view with that name is replaced.",
     answer="`id, name, where, sort, fields, below`",

@@ -194,6 +194,7 @@ _CLAIM: Final = Operation(
     "mesh.features.tasks.claiming.claims:claim",
     (_NODES, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
     effect="write",
+    race="claim",
     acts=True,
     help="Claim a task, so that others are not offered it.",
     text="The claim lasts until you finish or release the task. An agent's or script's claim also "
@@ -235,6 +236,7 @@ _RELEASE: Final = Operation(
         ),
     ),
     effect="write",
+    race="claim",
     acts=True,
     help="Release a claimed task, so that others can take it.",
     answer=_CLAIMED,
@@ -262,6 +264,7 @@ _PROGRESS: Final = Operation(
         _BRANCH,
     ),
     effect="write",
+    race="own_report",
     acts=True,
     help="Report progress on a task.",
     text="The value is durable here at once. It is gossiped to the other nodes within a second, "
@@ -325,6 +328,7 @@ _DONE: Final = Operation(
         ),
     ),
     effect="write",
+    race="claim",
     acts=True,
     bytes_max=25 * 1024 * 1024,
     help="Finish a task.",
@@ -350,6 +354,7 @@ _FAIL: Final = Operation(
         _PROCESS,
     ),
     effect="write",
+    race="claim",
     acts=True,
     help="Report that an attempt at a task failed.",
     text="The task is offered again after a delay that grows with each failure. After three "
@@ -429,6 +434,7 @@ _STEAL: Final = Operation(
         ),
     ),
     effect="write",
+    race="as_claim",
     acts=True,
     help="Claim a task that is meant for another region.",
     text="It prefers the nearest region that has more ready tasks than idle agents. Idle workers "
@@ -498,6 +504,7 @@ BREAKDOWNS: Final = Family(
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
+            race="whole_policy",
             acts=True,
             help="Show or set whether the breakdown of a goal waits for a person.",
             text="The nearest setting applies, and the default is `on`. With `off`, the first node "
@@ -516,6 +523,7 @@ BREAKDOWNS: Final = Family(
                 Argument("unattended", "flag", default=False, help="Let it work unattended."),
             ),
             effect="write",
+            race="whole_policy",
             is_command=False,
             help="Show whether a project works unattended, or turn that on.",
             answer="`is_unattended, needs_approval, may_change, left_to_others`",
@@ -536,6 +544,7 @@ BREAKDOWNS: Final = Family(
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
+            race="whole_policy",
             acts=True,
             help="Show or set whether goals end with a judgement.",
             text="The nearest setting applies, and the default is `off`. With `on`, an agent "
@@ -553,6 +562,7 @@ BREAKDOWNS: Final = Family(
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
+            race="whole_policy",
             is_command=False,
             help="Change the files of a subtask whose breakdown awaits a decision.",
             answer="the subtask, as `review` lists it",
@@ -583,6 +593,7 @@ _DEP_ADD: Final = Operation(
     "mesh.features.tasks.managing.dependencies:add",
     (_TASK, _ON),
     effect="write",
+    race="changes_set",
     help="Make a task depend on other tasks.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
@@ -596,6 +607,7 @@ _DEP_REMOVE: Final = Operation(
     "mesh.features.tasks.managing.dependencies:remove",
     (_TASK, _ON),
     effect="write",
+    race="changes_set",
     help="Remove dependencies from a task.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
@@ -609,6 +621,7 @@ _DEP_WAIVE: Final = Operation(
     "mesh.features.tasks.managing.dependencies:waive",
     (_TASK, _ON),
     effect="write",
+    race="changes_set",
     help="Let a task start although these dependencies are not done.",
     text="Use this for a dependency that has failed permanently or will not be done. It stays on "
     "record, and `mesh dep add` reinstates it.",
@@ -669,6 +682,7 @@ _ASSIGN: Final = Operation(
         Argument("remove", "flag", default=False, help="Remove the assignment instead."),
     ),
     effect="write",
+    race="changes_set",
     acts=True,
     help="Assign a task to an agent, a machine or a person.",
     text="Assigning does not claim the task: any agent can still claim it first. WHO may be `me`. "
@@ -691,6 +705,7 @@ _HANDOFF: Final = Operation(
         Argument("note", value="TEXT", help="A note for the recipient."),
     ),
     effect="write",
+    race="as_claim",
     acts=True,
     help="Hand a task that you have claimed to another agent.",
     text="The recipient gets a message and has ten minutes to claim the task before it is offered "
@@ -743,6 +758,7 @@ _REDRIVE: Final = Operation(
         ),
     ),
     effect="write",
+    race="as_update",
     help="Requeue failed or expired tasks.",
     answer="a list of the tasks",
     needs="WRITE",
@@ -844,6 +860,7 @@ REVIEW: Final = Family(
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
+            race="decision",
             acts=True,
             help="List the tasks in review, or approve or reject one.",
             text=(
@@ -872,6 +889,7 @@ REVIEW: Final = Family(
                 ),
             ),
             effect="write",
+            race="pause",
             help="Stop offering the tasks of a subtree to agents.",
             text="Without --now, running tasks finish. A task can still be claimed by its id.",
             answer="the item with `running`, the number of its tasks that are still claimed; "
@@ -894,6 +912,7 @@ REVIEW: Final = Family(
                 ),
             ),
             effect="write",
+            race="pause",
             help="Offer the tasks of a paused subtree to agents again.",
             answer="the item",
             needs="WRITE",
@@ -905,12 +924,13 @@ REVIEW: Final = Family(
 )
 
 
-def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Operation:
+def _write(name: str, help_: str, *arguments: Argument, text: str = "", race: str) -> Operation:
     return Operation(
         name,
         f"mesh.features.tasks.managing.shortcuts:{name}",
         (_ITEMS, *arguments),
         effect="write",
+        race=race,
         acts=True,
         help=help_,
         text=text,
@@ -923,7 +943,7 @@ def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Opera
 
 
 _CANCEL: Final = _write(
-    "cancel", "Cancel a task; an agent that is working on it is told to stop."
+    "cancel", "Cancel a task; an agent that is working on it is told to stop.", race="decision"
 )._replace(
     handler="mesh.features.landing.reverts:cancel",
     arguments=(
@@ -956,6 +976,7 @@ _REOPEN: Final = _write(
     text="A cancelled task keeps its stored steps, unless its `on_failure` has begun; any other "
     "starts afresh. With --revert, the task runs again once the revert has landed, unless you "
     "cancel it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
+    race="decision",
 )._replace(
     handler="mesh.features.landing.reverts:reopen",
     arguments=(
@@ -998,6 +1019,7 @@ SHORTCUTS: Final = Family(
             Argument("folder", bytes_max=4_096, is_cli_argument=False),
             text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
             "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
+            race="as_update",
         )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
         _REOPEN,
         _CANCEL,
@@ -1011,20 +1033,23 @@ SHORTCUTS: Final = Family(
                 help="When to offer the task again: monday, in 3 days, or now.",
             ),
             text="If you have claimed the task, it is released.",
+            race="one_value",
         ),
         UPDATE._replace(
             name="edit",
             sent_as="update",
+            race="as_update",
             help="Change an item's fields, or open its description in an editor.",
             text="Without options, at a terminal, it opens the description in your editor.",
         ),
         ARCHIVE._replace(
             name="delete",
             sent_as="archive",
+            race="as_archive",
             help="Archive an item; nothing is erased.",
             text="`mesh unarchive` restores it.",
         ),
-        _write("unarchive", "Restore an archived item to where it was."),
+        _write("unarchive", "Restore an archived item to where it was.", race="archive"),
         Operation(
             "why",
             "mesh.features.reporting.handlers:why",
@@ -1089,6 +1114,7 @@ SHORTCUTS: Final = Family(
                 ),
             ),
             effect="write",
+            race="adds_item",
             help="Create several tasks with subtasks and dependencies in one atomic step.",
             text="The plan is a JSON array, given as the argument or with `--file -`. Each task "
             "has a `title`, and may have `subtasks`, any fields, a `ref` that names it within the "

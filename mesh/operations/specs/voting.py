@@ -41,6 +41,7 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:add",
             (_WHO, _OTHERS, _UNDER),
             effect="write",
+            race="voters",
             help="Add nodes to the voters, whose majority decides who may claim an exclusive task.",
             text="Three voters tolerate one absence, and five tolerate two. Unclaimed open tasks "
             "move to the new voters if a majority of their current voters is reachable. Repeat "
@@ -58,6 +59,7 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:remove",
             (_WHO, _OTHERS, _UNDER),
             effect="write",
+            race="voters",
             help=(
                 "Remove nodes from the voters, whose majority decides who may claim an exclusive "
                 "task."
@@ -94,6 +96,7 @@ FAMILY: Final = Family(
                 ),
             ),
             effect="write",
+            race="voters",
             help=(
                 "Make an exclusive task claimable again after the node that claimed it, or most "
                 "of its voters, are permanently gone."
@@ -133,6 +136,7 @@ FAMILY: Final = Family(
                 _UNDER,
             ),
             effect="write",
+            race="whole_definition",
             help="Set a field's consistency level: how nodes coordinate writes to it.",
             text="`eventual` is the default. With `consensus`, voters decide, and one of two "
             "concurrent writes fails with a conflict. `local` writes are visible here at once and "
