@@ -59,7 +59,7 @@ from mesh.operations.context import Context
 from mesh.operations.periods import refuse_months
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.policy import USD_MAX
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
@@ -276,7 +276,10 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     candidates = set(store.unfinished())
     for parent in {store.parent(item) for item in candidates} - candidates:
         candidates.update(() if parent is None else (parent, *ancestors_of(store, parent)))
+    await refresh_backlog(context.node, slices)
     for subtree in sorted(candidates):
+        if (row := context.node.tasks.indexed_row(subtree)) and not row.has_budget:
+            continue
         if budget_registers.settings_of(store, subtree) and not is_archived(store, subtree):
             budgets += (_whole_view(context, it) for it in _visible_spending(context, subtree)[:1])
         await slices.next()

@@ -2,31 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import aclosing
 from functools import cache, partial
 from itertools import chain, dropwhile, islice
-from typing import Any, Final, NewType, TypedDict
+from operator import itemgetter
+from typing import Any, Final, NamedTuple, NewType, TypedDict
 
 from attrs import evolve
 
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
-from crdt.hlc import milliseconds
+from crdt.hlc import COUNTER_BITS
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.agents.worker_versions import last_run_filter
 from mesh.features.index import text as text_index
 from mesh.features.index.items import State, storable, tag
-from mesh.features.index.service import current_index
+from mesh.features.index.service import Index, current_index, ready_index
 from mesh.features.index.subtrees import (
     EVERYTHING,
     NOT_INTERNAL,
     TASKS,
+    Listing,
     Where,
     descendants,
     inside,
+    latest_ended,
     visit,
 )
 from mesh.features.query.export import TABLE_HINT
@@ -36,7 +39,7 @@ from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.tree import FILTERS, WORKNODES_MAX
-from mesh.operations.timeslice import query_slices
+from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.worknode.batches import batch_of, stored_key
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
@@ -74,6 +77,11 @@ _CHECKPOINT_VIEWS: Final = 50
 _CHECKPOINT_LINES: Final = 500
 #: How many rows beyond the limit to collect before sorting and truncating.
 _SORT_SLACK_ROWS: Final = 1_000
+#: How many candidates beyond twice the limit are looked at first. A guess.
+_SPARE_CANDIDATES: Final = 10
+#: The ids that one SQL statement names.
+_NAMED_IDS_MAX: Final = 500
+_CREATED_MS: Final = f"(created_hlc >> {COUNTER_BITS})"
 
 AnyOf = str | tuple[str, ...] | None
 
@@ -238,33 +246,26 @@ def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Bri
 async def run_query(context: Context, query: Query) -> list[Listed]:
     """Return the items that *query* selects, in the order that it asks for."""
     parsing = parse_context(context)
-    limit = query.limit
     item_filter = _filter(context, query, parsing)
     conditions = _conditions(query, parsing)
     columns = columns_of(query.fields, parsing)
     order = None if query.sort is None else Order.of(query.sort, parsing)
-    is_prefix = order is None and not conditions and item_filter is None
     is_brief = context.is_short and not (conditions or columns or order)
     hint = _index_condition(query, parsing.registry, conditions)
+    if query.mine:
+        hint &= await _may_be_mine(context)
+    find = partial(_walk, context, query, hint)
     if order is not None and _sorts_by_index(query, order):
-        candidates = await _by_creation(context, query, hint, order)
+        find = partial(_by_creation, context, query, hint, order)
         order = None
-    else:
-        most = limit if is_prefix else None
-        candidates = islice(await _walk(context, query, hint, most), most)
-    make: ViewBuilder[WorknodeLine | LazyView] = short_line if is_brief else LazyView
-    rows: list[Listed] = []
-    async with aclosing(each_view(context, candidates, item_filter, make=make)) as views:
-        async for _, view in views:
-            if order is None and len(rows) >= limit:
-                break
-            if not isinstance(view, LazyView):
-                rows.append(view)
-            elif all(condition(view) for condition in conditions):
-                selected = columns if order is None else []
-                rows.append(_select_fields(view, selected) if selected else view.as_dict())
-            if order is not None and len(rows) >= 2 * limit + _SORT_SLACK_ROWS:
-                rows = order.first(rows, limit)
+    selection = _Selection(query.limit, item_filter, conditions, columns, order, is_brief=is_brief)
+    # Most candidates usually match, so a page seldom needs more than the first few.
+    most = 2 * query.limit + _SPARE_CANDIDATES if order is None else None
+    candidates, is_cut = await find(most)
+    rows = await selection.among(context, candidates)
+    if is_cut and len(rows) < query.limit:
+        candidates, _ = await find(None)
+        rows = await selection.among(context, candidates)
     if not rows:
         _reject_unknown_names(parsing.registry, query)
         for name in (name for condition in conditions for name in condition.unknown):
@@ -272,11 +273,55 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
                 f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
-    if order is not None:
-        rows = order.first(rows, limit)
-        rows = [_select_fields(view, columns) for view in rows] if columns else rows
     _warn_of_missing_values(context, columns, rows)
+    _warn_if_full(context, rows, "narrow the query, or continue with --past and the last id")
     return rows
+
+
+class _Candidates(NamedTuple):
+    """The items that may match a query, with their depths, and whether there may be more."""
+
+    items: Iterable[tuple[int, WorknodeId]]
+    is_cut: bool = False
+
+
+@frozen
+class _Selection:
+    """Tests a query's candidates, and builds its rows. `order` is None if they come in order."""
+
+    limit: int
+    item_filter: ItemFilter | None
+    conditions: list[Predicate]
+    columns: list[FieldRef]
+    order: Order | None
+    is_brief: bool
+
+    async def among(
+        self, context: Context, candidates: Iterable[tuple[int, WorknodeId]]
+    ) -> list[Listed]:
+        order = self.order
+        make: ViewBuilder[WorknodeLine | LazyView] = short_line if self.is_brief else LazyView
+        rows: list[Listed] = []
+        async with aclosing(each_view(context, candidates, self.item_filter, make=make)) as views:
+            async for _, view in views:
+                if order is None and len(rows) >= self.limit:
+                    break
+                if not isinstance(view, LazyView):
+                    rows.append(view)
+                elif all(condition(view) for condition in self.conditions):
+                    selected = self.columns if order is None else []
+                    rows.append(_select_fields(view, selected) if selected else view.as_dict())
+                if order is not None and len(rows) >= 2 * self.limit + _SORT_SLACK_ROWS:
+                    rows = order.first(rows, self.limit)
+        if order is None:
+            return rows
+        rows = order.first(rows, self.limit)
+        return [_select_fields(view, self.columns) for view in rows] if self.columns else rows
+
+
+def _warn_if_full(context: Context, rows: Sized, hint: str) -> None:
+    if len(rows) == WORKNODES_MAX:
+        context.warn(f"only the first {WORKNODES_MAX:,} items were read; {hint}")
 
 
 def _warn_of_missing_values(
@@ -289,39 +334,53 @@ def _warn_of_missing_values(
             )
 
 
-async def _walk(
-    context: Context, query: Query, hint: Where, limit: int | None
-) -> Iterator[tuple[int, WorknodeId]]:
-    """Return the items that may match *query*, with their depths; the caller filters further."""
+async def _walk(context: Context, query: Query, hint: Where, most: int | None) -> _Candidates:
+    """Return at least the first *most* items that may match *query*; the caller filters further."""
     node = context.node
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
+        if not (query.text or query.astray) and (index := await ready_index(node)):
+            return await _next_page(context, index, query, hint, most)
         hint = hint | Where("id = ?", (past,))
-        limit = None
-    candidates: Iterator[tuple[int, WorknodeId]]
+        most = None
+    listing = Listing()
     if query.text:
-        hint = hint if query.kind else hint & NOT_INTERNAL
-        matches = await search(
-            context,
-            query.text,
-            hint,
-            under=query.under,
-            archived=query.archived,
-            astray=query.astray,
-        )
-        candidates = ((0, match) for match in matches)
+        for match in await _search(context, query, _without_internal(query, hint), most):
+            listing.add(0, match)
     elif query.astray:
-        store = node.replica.store
-        orphans = node.astray.find()
-        candidates = iter(
-            [(0, orphan) for orphan in orphans if query.kind or not is_internal(store, orphan)]
-        )
+        for orphan in node.astray.find():
+            if query.kind or not is_internal(node.replica.store, orphan):
+                listing.add(0, orphan)
     else:
         top = _top_of(context, query)
-        candidates = iter(
-            await descendants(node, top, hint, limit=limit, internal_files=bool(query.kind))
-        )
-    return candidates if past is None else _after(candidates, past, query.past or "")
+        listing = await descendants(node, top, hint, limit=most, internal_files=bool(query.kind))
+    if past is not None:
+        return _Candidates(_after(iter(listing), past, query.past or ""))
+    return _Candidates(listing, is_cut=len(listing) == most)
+
+
+async def _next_page(
+    context: Context, index: Index, query: Query, hint: Where, most: int | None
+) -> _Candidates:
+    """Like `_walk`, but begin at the item `query.past`, so that no earlier page is read."""
+    assert query.past is not None
+    listing = Listing()
+    is_found = await visit(
+        index,
+        _top_of(context, query),
+        "id",
+        lambda depth, row: listing.add(depth, row[0]),
+        where=_without_internal(query, hint),
+        limit=most,
+        after=resolve(context.node.replica, query.past),
+    )
+    if not is_found:
+        raise _not_listed(query.past)
+    return _Candidates(listing, is_cut=len(listing) == most)
+
+
+def _without_internal(query: Query, hint: Where) -> Where:
+    return hint if query.kind else hint & NOT_INTERNAL
 
 
 def _top_of(context: Context, query: Query) -> WorknodeId:
@@ -333,28 +392,27 @@ def _sorts_by_index(query: Query, order: Order) -> bool:
 
 
 async def _by_creation(
-    context: Context, query: Query, hint: Where, order: Order
-) -> Iterator[tuple[int, WorknodeId]]:
+    context: Context, query: Query, hint: Where, order: Order, most: int | None
+) -> _Candidates:
     """Like `_walk`, but in the order of creation, so that only the listed items are read."""
+    index = await current_index(context.node)
+    top = _top_of(context, query)
+    where = _without_internal(query, hint)
+    rank = _CREATED_MS if order.is_reverse else f"-{_CREATED_MS}"
+    is_cut = False
+    if most is not None:
+        count, first = await latest_ended(index, top, where, most, time=rank)
+        if is_cut := count > len(first) > 0:
+            where = Where(f"{rank} >= ?", (first[-1][0],)) & where
     rows: list[Sequence[Any]] = []
-    await visit(
-        await current_index(context.node),
-        _top_of(context, query),
-        "id, created_hlc",
-        lambda _, row: rows.append(row),
-        where=hint if query.kind else hint & NOT_INTERNAL,
-    )
-    rows.sort(key=lambda row: milliseconds(row[1]), reverse=order.is_reverse)
-    return ((0, item) for item, _ in rows)
+    await visit(index, top, f"id, {rank}", lambda _, row: rows.append(row), where=where)
+    rows.sort(key=itemgetter(1), reverse=True)
+    return _Candidates(((0, item) for item, _ in rows), is_cut)
 
 
 def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predicate]) -> Where:
     """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
     hint = _handlers_condition(query)
-    if query.mine:
-        # Nobody holds a task that is done, so it counts only if it has an assignee.
-        any_assignee = tag("assignees", "").removesuffix('"')
-        hint &= Where(f"state != {State.DONE} OR instr(tags, ?)", (any_assignee,))
     if names := [kinds.canonical_name(kind) for kind in any_of(query.kind) if kind]:
         hint &= _among("kind", names)
     given = () if any(map(is_stage_word, any_of(query.status))) else any_of(query.status)
@@ -378,6 +436,18 @@ def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predica
             sql = " OR ".join("instr(tags, ?)" for _ in values)
             hint &= others | Where(f"({sql})", tuple(tag(name, value) for value in values))
     return hint
+
+
+async def _may_be_mine(context: Context) -> Where:
+    """A task that is done or open counts only if it has an assignee, or if this node holds it."""
+    node = context.node
+    await refresh_backlog(node, query_slices(node))
+    held = list(node.tasks.claims.tasks([node.node_key]))
+    any_assignee = tag("assignees", "").removesuffix('"')
+    is_assigned = Where("instr(tags, ?)", (any_assignee,))
+    if len(held) > _NAMED_IDS_MAX:
+        return Where(f"state != {State.DONE}") | is_assigned
+    return Where(f"state NOT IN ({State.OPEN}, {State.DONE})") | is_assigned | _among("id", held)
 
 
 def _statuses_condition(statuses: Sequence[str], kinds: KindRegistry) -> Where:
@@ -449,18 +519,18 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
         """Map the statuses to their names in the kind *name*; a task's `done` is `completed`."""
         return {as_choice(choice_of(word, kinds.statuses(name)) or word) for word in statuses}
 
-    def matches(item: WorknodeId) -> bool:
+    def has_kind_and_status(item: WorknodeId) -> bool:
         line = _line_of(context.node.replica, item, kinds)
         if names and line.kind not in names:
             return False
-        if statuses and not (
+        return not statuses or (
             (line.status is not None and as_choice(str(line.status)) in wanted_statuses(line.kind))
-            or (stage_words and has_stage_as_status(item))
-        ):
-            return False
-        return all(test(item) for test in tests)
+            or (bool(stage_words) and has_stage_as_status(item))
+        )
 
-    return matches
+    # The stage of an open task is in memory, so a test of it alone reads no record.
+    tests = [has_kind_and_status, *tests] if statuses or names else tests
+    return lambda item: all(test(item) for test in tests)
 
 
 def _is_of_tenant(context: Context, name: str, item: WorknodeId) -> bool:
@@ -555,11 +625,15 @@ def _after(
     """Skip the *candidates* up to and including *worknode_id*, to resume a paginated listing."""
     rest = dropwhile(lambda item: item[1] != worknode_id, candidates)
     if next(rest, None) is None:
-        raise Precondition(
-            f"cannot continue after {name!r:.200}: it is not in the results",
-            hint="list from the first page again, without --past",
-        )
+        raise _not_listed(name)
     return rest
+
+
+def _not_listed(name: str) -> Precondition:
+    return Precondition(
+        f"cannot continue after {name!r:.200}: it is not in the results",
+        hint="list from the first page again, without --past",
+    )
 
 
 async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
@@ -569,9 +643,11 @@ async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     )
     candidates = islice(chain([(0, under)], below), args["limit"])
     make: ViewBuilder[WorknodeSummary] = short_line if context.is_short else Views.view
-    return [
+    rows: list[TreeRow] = [
         {**view, "depth": depth} async for depth, view in each_view(context, candidates, make=make)
     ]
+    _warn_if_full(context, rows, "name a smaller subtree, or pass --depth")
+    return rows
 
 
 type ViewBuilder[View] = Callable[[Views, WorknodeId], View]
@@ -621,15 +697,14 @@ def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
     }
 
 
-async def search(
-    context: Context, text: str, where: Where, *, under: str | None, archived: bool, astray: bool
+async def _search(
+    context: Context, query: Query, where: Where, limit: int | None
 ) -> Iterator[WorknodeId]:
-    """Return the items that contain *text* in the selected part of the tree, best match first."""
-    index = await current_index(context.node)
-    replica = context.node.replica
-    if astray:
+    """Return the items with the query's text in its part of the tree, best match first."""
+    assert query.text is not None
+    search = partial(text_index.search, await current_index(context.node), query.text)
+    if query.astray:
         orphans = frozenset(context.node.astray.find())
-        return await text_index.search(index, text, lambda match, _: match in orphans, where)
-    top = TRASH if archived else replica.store.root
-    is_inside = inside(replica.store, resolve(replica, under) if under else top)
-    return await text_index.search(index, text, lambda _, parent: is_inside(parent), where)
+        return await search(lambda match, _: match in orphans, where, limit)
+    is_inside = inside(context.node.replica.store, _top_of(context, query))
+    return await search(lambda _, parent: is_inside(parent), where, limit)
