@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, TypedDict
+from typing import TypedDict
 
 from capability.ids import TRASH, WorknodeId
-from mesh.features.agents.usage import Usage, UsageSum
-from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import TASKS, visit
 from mesh.features.policy.rates import rate_text
 from mesh.features.policy.spending import spending_on
 from mesh.features.policy.tenants import require_tenant
@@ -60,8 +56,7 @@ async def show(context: Context, args: TenantShowArgs) -> TenantView:
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
     tenant = require_tenant(context, context.subtree(args["under"]), args["name"])
-    costs = costs_of(context, tenant)
-    costs["usage"] = costs["usage"] or await _indexed_usage(context, tenant)
+    costs = await costs_of(context, tenant, may_wait=True)
     wait = wait_of(context, tenant)
     return {
         **context.response(tenant),
@@ -71,20 +66,6 @@ async def show(context: Context, args: TenantShowArgs) -> TenantView:
         "wait": wait,
         "why": wait["message"] if wait else None,
     }
-
-
-async def _indexed_usage(context: Context, tenant: WorknodeId) -> Usage:
-    """Add up the runs of a tenant that is too large for `costs_of`. Cost: O(its tasks)."""
-    index = await current_index(context.node)
-    total = UsageSum()
-
-    def add(_depth: int, row: Sequence[Any]) -> None:
-        for run in index.facts(row[0]).runs:
-            if run.is_counted:
-                total.add(run.used)
-
-    await visit(index, tenant, "facts", add, where=TASKS)
-    return total.total()
 
 
 def wait_of(context: Context, tenant: WorknodeId) -> TenantWait | None:

@@ -9,21 +9,32 @@ from mesh.features.agents.attempts import Attempt, attempts_of
 from mesh.features.agents.claim_views import last_failure
 from mesh.features.agents.questions import Question, is_question_alert, questions_of
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.index.service import current_index, index_of, ready_index
+from mesh.features.index.subtrees import subtree_within
+from mesh.features.index.usage_sums import usage_below
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.features.policy.rates import RateView, rate_views
 from mesh.operations.context import Context
+from mesh.replica.replica import Replica
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.view import kind_of
 
-#: `show` adds up the usage of a subtree of at most this many items; `report` has no limit.
+#: The usage of at most this many items is added up without the search index.
 SUMMED_WORKNODES_MAX: Final = 2_000
+#: So few items never need the index: they take about 5 ms.
+FEW_WORKNODES: Final = 100
+#: The first sum from the index passes over this many rows in the time in which one item is read.
+_SCANNED_PER_READ: Final = 50
 
 
 class Costs(TypedDict):
     """
     The tokens and money that agents spent on a subtree, and the budgets that apply to it.
 
-    `usage` is None if the subtree is too large to add up.
+    `usage` is None for a subtree of over `SUMMED_WORKNODES_MAX` items in three cases: below a task,
+    in a short answer, and while the search index is not built.
     """
 
     usage: Usage | None
@@ -41,20 +52,41 @@ class TaskHistory(TypedDict):
     escalations: list[WorknodeRef]
 
 
-def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
-    """Return the tokens and money that agents spent at and below an item, and its budgets."""
-    replica = context.node.replica
-    costs: Costs = {"usage": None, "budgets": budgets_on(context, worknode_id)}
+async def costs_of(context: Context, worknode_id: WorknodeId, *, may_wait: bool = False) -> Costs:
+    """
+    Return the tokens and money that agents spent at and below an item, and its budgets.
+
+    With *may_wait*, it waits for the search index if the sum needs that.
+    """
+    usage = await _usage(context, worknode_id, may_wait=may_wait)
+    costs: Costs = {"usage": usage, "budgets": budgets_on(context, worknode_id)}
     if rates := rate_views(context, worknode_id):
         costs["rates"] = rates
-    subtree = [worknode_id]
-    for member in subtree:
-        children = replica.store.tree.family(member)
-        if len(subtree) + len(children) > SUMMED_WORKNODES_MAX:
-            return costs
-        subtree.extend(children)
-    usage = total_usage(run for member in subtree for run in counted_runs(replica, member))
-    return {**costs, "usage": usage}
+    return costs
+
+
+async def _usage(context: Context, root: WorknodeId, *, may_wait: bool) -> Usage | None:
+    node = context.node
+    index = index_of(node)
+    rows = index.last_key if index.is_open else 0
+    few = min(SUMMED_WORKNODES_MAX, max(FEW_WORKNODES, rows // _SCANNED_PER_READ))
+    if subtree := subtree_within(node.replica.store, root, few):
+        return _added_up(node.replica, subtree)
+    # Workers show tasks, and programs ask briefly for an item's id. Neither should wait for a sum.
+    is_wanted = may_wait or not (context.is_short or kind_of(node.replica.store, root) in CLAIMABLE)
+    if is_wanted and index.exists and await ready_index(node):
+        return (await usage_below(index, root)).total()
+    if subtree := subtree_within(node.replica.store, root, SUMMED_WORKNODES_MAX):
+        return _added_up(node.replica, subtree)
+    if may_wait:
+        return (await usage_below(await current_index(node), root)).total()
+    if is_wanted:
+        context.warn("the usage is left out until the search index is built; `mesh report` has it")
+    return None
+
+
+def _added_up(replica: Replica, items: list[WorknodeId]) -> Usage:
+    return total_usage(run for item in items for run in counted_runs(replica, item))
 
 
 async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:

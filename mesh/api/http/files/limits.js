@@ -12,7 +12,7 @@ const DAY_S = 86_400;
 let edited;
 
 export function drawLimits() {
-  const isPaused = background('stopped', 'show', { node: '/' })?.status === 'paused';
+  const isPaused = background('stopped', 'show', { node: '/', answer: 'short' })?.status === 'paused';
   const container = document.getElementById('limits');
   watchingPlaces(container, () => draw(container, [
     button('', 'openBudget', 'Budget'),
