@@ -1,16 +1,17 @@
 """
-Sums over the finished tasks of batches, so that a report need not decode each of them.
+Sums over finished tasks, so that a report need not decode each of them.
 
-A *tally* covers the finished tasks of one batch within one page of the index. It is made when a
-query first reads that page, and kept in memory until a row of the page changes. Finished tasks
-seldom change, so a later query decodes only the pages in which the batch is still running.
+A *tally* covers those finished tasks within one page of the index that have the same parent, and
+the same batch or none. It is made when a query first reads that page, and kept in memory until a
+row of the page changes. Finished tasks seldom change, so a later query decodes only the pages in
+which tasks are still running.
 """
 
 from __future__ import annotations
 
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from capability.ids import WorknodeId
@@ -20,22 +21,29 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.usage import UsageSum, Used
 from mesh.features.index.items import Completion, Item, RunFacts, State
 from mesh.features.index.service import Index
-from mesh.features.index.subtrees import Where, first_key_of_page, inside, key_ranges
+from mesh.features.index.subtrees import (
+    Where,
+    first_key_of_page,
+    inside,
+    key_ranges,
+    own_page,
+    scan,
+)
 from mesh.features.index.tables import Facts, Previous
 from mesh.operations.timeslice import query_slices
 
 #: Fewer tasks of a page are read one by one, so that small batches take no memory.
 TASKS_MIN: Final = 32
 _PAGE: Final = "FROM item NOT INDEXED WHERE key BETWEEN ? AND ?"
-#: Reports list each task that ran twice, so those stay out of the tallies.
-_TALLIED: Final = f"state >= {State.DONE} AND NOT is_duplicated"
+#: Reports list each task that ran twice, so those stay out of the tallies. So do parts.
+_TALLIED: Final = f"state >= {State.DONE} AND NOT is_duplicated AND NOT is_internal"
 _NOTHING_USED: Final = Used(0, None, None, None, None)
 
 
 @define(eq=False)
 class Tally:
     """
-    The finished tasks of one batch in one page of the index.
+    The finished tasks of one parent and batch in one page of the index.
 
     Attributes:
         keys: The first and last row key of the page.
@@ -54,7 +62,7 @@ class Tally:
     """
 
     parent: WorknodeId
-    batch: str
+    batch: str | None
     keys: tuple[int, int]
     done: int = 0
     cancelled: int = 0
@@ -126,47 +134,54 @@ def cost_micros(runs: Iterable[RunFacts]) -> int | None:
 
 
 class _Tallies:
-    """The tallies of one node, by the first row key of their page."""
+    """The tallies of one node, by the first row key of their page and whether they have batches."""
 
     def __init__(self, index: Index) -> None:
         self._index = index
         self._generation = index.generation
-        self._by_page: dict[int, list[Tally]] = {}
+        self._by_page: dict[tuple[int, bool], list[Tally]] = {}
         index.observers.append(self._observe)
 
     def _observe(self, _node: WorknodeId, item: Item, previous: Previous | None) -> None:
         if previous is not None and previous.key is not None:
-            self._by_page.pop(first_key_of_page(previous.key), None)
+            self._forget_page_of(previous.key)
         if item.address is not None and self._by_page:
             for (key,) in self._index.rows("SELECT key FROM unheld WHERE id = ?", item.address):
-                self._by_page.pop(first_key_of_page(key), None)
+                self._forget_page_of(key)
 
-    def of_page(self, keys: tuple[int, int]) -> list[Tally]:
+    def _forget_page_of(self, key: int) -> None:
+        for in_batches in (True, False) if self._by_page else ():
+            self._by_page.pop((first_key_of_page(key), in_batches), None)
+
+    def of_page(self, keys: tuple[int, int], *, in_batches: bool) -> list[Tally]:
         index = self._index
         if self._generation != index.generation:
             self._generation = index.generation
             self._by_page.clear()
         first, last = keys
-        if first not in self._by_page:
+        if (first, in_batches) not in self._by_page:
             if not index.rows("SELECT 1 FROM item WHERE key = ?", last):
                 # New rows still go to this page.
                 return []
-            self._by_page[first] = list(_count_page(index, keys))
-        return self._by_page[first]
+            self._by_page[first, in_batches] = list(_count_page(index, keys, in_batches=in_batches))
+        return self._by_page[first, in_batches]
 
 
-def _count_page(index: Index, keys: tuple[int, int]) -> Iterator[Tally]:
+def _count_page(index: Index, keys: tuple[int, int], *, in_batches: bool) -> Iterator[Tally]:
     groups = (
-        f"SELECT parent, batch {_PAGE} AND batch IS NOT NULL AND {_TALLIED} "
+        f"SELECT parent, batch {_PAGE} AND (batch IS NOT NULL) = ? AND {_TALLIED} "
         f"GROUP BY parent, batch HAVING count(*) >= {TASKS_MIN}"
     )
-    for parent, batch in index.rows(groups, *keys):
+    for parent, batch in index.rows(groups, *keys, in_batches):
         tally = Tally(parent, batch, keys)
         rows = tally.rows(index, "id, state, place, created_hlc, changed_hlc, ended_ms, facts")
         for task, state, place, created_hlc, changed_hlc, ended_ms, data in rows:
             facts = index.facts(data)
             if facts.amount is not None or facts.estimate is not None or facts.is_check:
                 # A tally has no place for these, which `map` does not set.
+                break
+            if batch is None and any(run.program for run in facts.runs):
+                # Nor does it know which of a session's coding agents has completed which task.
                 break
             tally.note_stamps(task, created_hlc, changed_hlc)
             tally.add(state, place, ended_ms, facts, index.runs(task, facts))
@@ -182,22 +197,27 @@ async def scan_tallied(
     *,
     take: Callable[..., object],
     take_tally: Callable[[Tally], bool],
+    outside_batches: bool = False,
 ) -> None:
     """
     Like `subtrees.scan`, but offer the finished tasks of batches to *take_tally* first.
 
     If that returns False, such as for a tally that lies only partly in a period, *take* gets the
     tally's rows. Each task is passed once, in one way or the other. *where* applies only to rows.
+    With *outside_batches*, the tallies of other tasks are offered too.
     """
+    if own_page(index, root):
+        await scan(index, root, columns, where, take)
+        return
     node = index.node
     is_inside = inside(node.replica.store, root)
     slices = query_slices(node)
     tallies = node.services.get(_Tallies, lambda: _Tallies(index))
     for keys in key_ranges(index):
-        rest = where
-        for tally in tallies.of_page(keys):
-            if not is_inside(tally.parent) or take_tally(tally):
-                rest = Where(f"NOT ({tally.where.sql})", tally.where.values) & rest
+        offered = tallies.of_page(keys, in_batches=True)
+        if outside_batches:
+            offered = offered + tallies.of_page(keys, in_batches=False)
+        rest = _without([it for it in offered if not is_inside(it.parent) or take_tally(it)], where)
         query = f"SELECT parent, {columns} {_PAGE} AND ({rest.sql})"
         for parent, *row in index.rows(query, *keys, *rest.values):
             if is_inside(parent):
@@ -206,8 +226,22 @@ async def scan_tallied(
     await node.settled()
 
 
-def latest_tallies(tallies: Iterable[Tally], tasks: int) -> Iterator[Tally]:
-    """Yield those of the *tallies* that may have any of their latest done *tasks*."""
+def _without(tallies: Sequence[Tally], where: Where) -> Where:
+    """Narrow *where* to the rows that none of the *tallies* of a page covers."""
+    if not tallies:
+        return where
+    groups = " OR ".join("(parent IS ? AND batch IS ?)" for _ in tallies)
+    values = tuple(value for tally in tallies for value in (tally.parent, tally.batch))
+    return where & Where(f"NOT ({_TALLIED} AND ({groups}))", values)
+
+
+def latest_tallies(tallies: Sequence[Tally], tasks: int) -> list[Tally]:
+    """Return the *tallies* that may have the latest done *tasks*, or the latest in no batch."""
+    outside_batches = [tally for tally in tallies if tally.batch is None]
+    return list(dict.fromkeys([*_latest(tallies, tasks), *_latest(outside_batches, tasks)]))
+
+
+def _latest(tallies: Iterable[Tally], tasks: int) -> Iterator[Tally]:
     found = 0
     since_ms = INT_MAX
     for tally in sorted(tallies, key=lambda it: it.last_ms, reverse=True):

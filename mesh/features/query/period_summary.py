@@ -196,7 +196,7 @@ class _Summary:
             return False
         self.tallies.append(tally)
         self.ended[Stage.DONE].count += tally.done
-        self.ended[Stage.DONE].in_batches += tally.done
+        self.ended[Stage.DONE].in_batches += 0 if tally.batch is None else tally.done
         self.amounts["done", step] += tally.done
         for by, count in tally.completions.items():
             self._add_done(by.actor, tally.runs, count)
@@ -209,7 +209,7 @@ class _Summary:
             for state, ended_ms, task in tally.rows(self.index, "state, ended_ms, id"):
                 if state == State.DONE:
                     self.ended[Stage.DONE].latest.add(
-                        (ended_ms, task, tally.batch), is_in_batch=True
+                        (ended_ms, task, tally.batch), is_in_batch=tally.batch is not None
                     )
 
     def _groups_of(self, actor: int, reported: str | None) -> list[_Attempts]:
@@ -261,7 +261,15 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     summary = _Summary(context, index, period)
     recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
     columns = "id, state, ended_ms, batch, facts, is_internal"
-    await scan_tallied(index, root, columns, recent, take=summary.add, take_tally=summary.add_tally)
+    await scan_tallied(
+        index,
+        root,
+        columns,
+        recent,
+        take=summary.add,
+        take_tally=summary.add_tally,
+        outside_batches=True,
+    )
     summary.add_latest_of_tallies()
     totals = _totals(context, summary.groups)
     result: PeriodSummary = {

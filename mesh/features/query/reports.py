@@ -36,6 +36,8 @@ from mesh.worknode.unfinished import sibling_key
 
 #: A report counts all finished tasks but lists only this many, and as many outside batches.
 NAMED_MAX: Final = 1_000
+#: The finished tasks in `last` if the caller has asked for a short answer.
+SHORT_MAX: Final = 20
 _WEEKDAY_CHARACTERS_MIN: Final = 3
 _SPAN: Final = re.compile(r"(?:last\s+)?(\d.*)")
 _PERIOD_STARTS: Final = {
@@ -147,6 +149,11 @@ class _Totals:
     _names: dict[tuple[int, bool], str] = field(factory=dict)
     _queued_stages: dict[WorknodeId, Stage | None] = field(factory=dict)
 
+    @property
+    def listed(self) -> int:
+        """How many of the latest tasks the report names."""
+        return SHORT_MAX if self.context.is_short else NAMED_MAX
+
     def _is_in_period(self, at_ms: int) -> bool:
         return self.since_ms <= at_ms <= self.until_ms
 
@@ -205,21 +212,37 @@ class _Totals:
             stages[Stage.CANCELLED] += tally.cancelled
         if is_within:
             self.tallies.append(tally)
+            is_in_batch = tally.batch is not None
             for run, usage in tally.runs.items():
                 self._add_runs(run, usage)
             for by, count in tally.completions.items():
                 first = self.position(tally.parent, tally.first_places[by])
                 self._add_finished(by, count, tally.took_s[by], first)
-                self.work.add_finished(by, count, tally.took_s[by], is_in_batch=True)
+                self.work.add_finished(by, count, tally.took_s[by], is_in_batch=is_in_batch)
         return True
 
-    async def add_latest_of_tallies(self) -> None:
+    async def add_subtree(self, root: WorknodeId) -> None:
+        for row in self.index.rows(_ROOT, root):
+            self.add(*row)
+        await scan_tallied(
+            self.index,
+            root,
+            _COLUMNS,
+            TASKS | Where(MAY_HAVE_AMOUNT),
+            take=self.add,
+            take_tally=self.add_tally,
+            outside_batches=True,
+        )
+        await self._add_latest_of_tallies()
+
+    async def _add_latest_of_tallies(self) -> None:
         slices = query_slices(self.context.node)
-        for tally in latest_tallies(self.tallies, NAMED_MAX):
+        for tally in latest_tallies(self.tallies, self.listed):
+            is_in_batch = tally.batch is not None
             for state, data, *columns in tally.rows(self.index, _COLUMNS):
                 done = self.index.facts(data).completion
                 if state == State.DONE and done and self._is_in_period(done.at_ms):
-                    self.latest.add((done.at_ms, _Task(*columns), done), is_in_batch=True)
+                    self.latest.add((done.at_ms, _Task(*columns), done), is_in_batch=is_in_batch)
             await slices.next()
         await self.context.node.settled()
 
@@ -263,7 +286,7 @@ async def report[Finished](
     """
     Count a subtree, also into *work*, and *describe* its latest tasks.
 
-    Cost: O(tasks in it), except the finished ones of batches, which come from tallies.
+    Cost: O(tasks in it), except the finished ones that tallies cover.
     """
     node = context.node
     now_ms = context.node.now().wall_ms
@@ -274,11 +297,7 @@ async def report[Finished](
     slices = query_slices(node)
     await refresh_backlog(node, slices)
     totals = _Totals(context, index, since, until, work, _tree_order(node.replica.store))
-    for row in index.rows(_ROOT, root):
-        totals.add(*row)
-    counted = TASKS | Where(MAY_HAVE_AMOUNT)
-    await scan_tallied(index, root, _COLUMNS, counted, take=totals.add, take_tally=totals.add_tally)
-    await totals.add_latest_of_tallies()
+    await totals.add_subtree(root)
     last = await _last(context, totals, describe)
     failed: list[FailedTask] = []
     for task in _first(totals.position, totals.failed):
@@ -328,7 +347,7 @@ async def _last[Finished](
     entries = totals.latest.entries()
     entries.sort(key=lambda it: (-it[0], totals.position(it[1].parent, it[1].place)))
     last: list[Finished] = []
-    for at_ms, task, done in entries:
+    for at_ms, task, done in entries[: SHORT_MAX if context.is_short else None]:
         finished = FinishedTask(
             **reference(node.replica, task.id),
             by=totals.name(done),

@@ -37,6 +37,7 @@ Finished work:
 - `discarded_runs` lists the steps that a task has discarded, and finds those that contradict it.
 - `repeat_advice` says what avoids a repeated step.
 - `account` sums up how a period's tasks landed, and which were flagged or returned.
+- `plain_tasks` remembers the tasks of which the account has nothing to tell.
 - `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
 - `incident_kinds` declares the flags that need a person, and `incidents` finds the tasks with one.
 - `responses` is the guard that records to which incidents a person has responded.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -24,6 +24,7 @@ from mesh.features.reporting.outcomes import (
     LandingView,
     changed_part,
 )
+from mesh.features.reporting.plain_tasks import PlainTasks
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
 from mesh.features.tasks.claiming.hard_budgets import with_waits_for_people
@@ -47,6 +48,7 @@ READ_MAX: Final = 1_000
 #: The completed tasks whose summaries are read, and those that are listed in any case.
 REMARKS_MAX: Final = 200
 LISTED_MAX: Final = 20
+_NO_OUTCOME: Final = DeliveryOutcome(landing=None, flags=[], pull_request=None, judgement=None)
 
 
 class FlaggedTask(TaskRef):
@@ -153,54 +155,50 @@ async def account(
     completed, delivered = await _ended(context, root, since_ms, until_ms)
     done = completed.latest + completed.displaced
     rest = delivered.latest + delivered.displaced
-    statuses = Counter[str]()
-    flagged = list[FlaggedTask]()
     own = node.tasks.row(root)
     if own is not None and own.is_task:
         is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
         (done if is_counted else rest).append((own.ended_ms, root))
     open_goals = list(filter(inside(node.replica.store, root), node.tasks.goals()))
-    goals = _goals(node.replica, open_goals)
-    reverted = list[RevertedTask]()
-    work = _FinishedWork()
-    changed = Counter[str | None]()
-    batches_land = False
+    found = _Findings(context, outcome_of, goals=_goals(node.replica, open_goals))
     for ended_ms, task in done:
-        reverted += _reverted_by(context, task)
-        outcome = outcome_of(task)
-        if outcome["landing"] is not None:
-            statuses[outcome["landing"]["status"]] += 1
-            changed[changed_part(outcome["landing"]["status"], outcome["landing"]["receipt"])] += 1
-            batches_land |= batch_of(node.replica, task) is not None
-        if outcome["judgement"]:
-            goals += _goals(node.replica, [task])
-        elif not (checked_task(node.replica.store, task) or part_of(node.replica.store, task)):
-            work.add(node.replica, task, ended_ms, outcome)
-        if outcome["flags"]:
-            flagged.append(_flagged(node.replica, task, outcome["flags"]))
+        found.add(task, ended_ms)
         await slices.next()
-    flagged += await _overages(context, rest, since_ms, until_ms, slices)
-    returned = await _all_returned(context, rest + done, since_ms, until_ms, slices)
+    notable = await _without_plain(PlainTasks.of(node), rest, slices)
+    overages = await _overages(context, notable, since_ms, until_ms, slices)
+    returned = await _all_returned(context, notable + found.notable, since_ms, until_ms, slices)
+    statuses = found.statuses
     is_partial = max(completed.total, delivered.total) > READ_MAX
     has_unread = max(completed.outside_batches, delivered.outside_batches) > READ_MAX
     return {
         "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
-        "flagged": flagged,
+        "flagged": found.flagged + overages,
         "returned": returned,
-        "reverted": reverted,
+        "reverted": found.reverted,
         "cancelled_tasks": await _cancelled(context, rest, since_ms, until_ms, slices),
-        "goals": goals,
+        "goals": found.goals,
         "open_goals": list(_unjudged(context, open_goals)),
-        "finished_work": work.listed(),
-        "changed_tests": changed["tests"],
-        "changed_checks": changed["check"],
+        "finished_work": found.work.listed(node.replica),
+        "changed_tests": found.changed["tests"],
+        "changed_checks": found.changed["check"],
         "costliest": await costliest(node, root, since_ms, until_ms),
         "hard_budgets": with_waits_for_people(context, hard_budgets_around(context, root)),
         "pruned": pruned_work(node, root, since_ms, until_ms),
         "is_partial": is_partial,
-        "are_landings_partial": has_unread or (is_partial and batches_land),
-        "are_remarks_partial": has_unread or work.outside_batches > REMARKS_MAX,
+        "are_landings_partial": has_unread or (is_partial and found.batches_land),
+        "are_remarks_partial": has_unread or found.work.outside_batches > REMARKS_MAX,
     }
+
+
+async def _without_plain(
+    plain_tasks: PlainTasks, tasks: list[tuple[int, WorknodeId]], slices: TimeSlices
+) -> list[tuple[int, WorknodeId]]:
+    notable = []
+    for ended_ms, task in tasks:
+        if not plain_tasks.find(task, is_done=False):
+            notable.append((ended_ms, task))
+        await slices.next()
+    return notable
 
 
 async def _overages(
@@ -230,10 +228,10 @@ async def _cancelled(
     for ended_ms, task in tasks:
         await slices.next()
         replica = node.replica
-        if checked_task(replica.store, task) or part_of(replica.store, task):
+        is_in_period = since_ms <= ended_ms <= until_ms
+        if not is_in_period or node.tasks.stage(task, node.now().wall_ms) is not Stage.CANCELLED:
             continue
-        stage = node.tasks.stage(task, node.now().wall_ms)
-        if stage is Stage.CANCELLED and since_ms <= ended_ms <= until_ms:
+        if not (checked_task(replica.store, task) or part_of(replica.store, task)):
             batch = _batch_key(replica, task)
             cancelled.append({**task_reference(replica, task), "at": iso(ended_ms), "batch": batch})
     return cancelled
@@ -274,25 +272,83 @@ async def _ended(
     )
 
 
+class _ReadTask(NamedTuple):
+    """A done task whose remarks have been read."""
+
+    task: WorknodeId
+    ended_ms: int
+    outcome: DeliveryOutcome
+    remarks: Remarks
+    is_in_batch: bool
+
+
 @define
 class _FinishedWork:
     """Collects `finished_work`, from tasks that are added the latest first."""
 
     outside_batches: int = 0
-    _read: list[DoneTask] = field(factory=list)
+    _read: list[_ReadTask] = field(factory=list)
 
     def add(
-        self, replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOutcome
+        self,
+        replica: Replica,
+        task: WorknodeId,
+        ended_ms: int,
+        outcome: DeliveryOutcome,
+        *,
+        is_in_batch: bool,
     ) -> None:
-        is_outside = batch_of(replica, task) is None
-        self.outside_batches += is_outside
-        if len(self._read) < REMARKS_MAX or (is_outside and self.outside_batches <= REMARKS_MAX):
-            self._read.append(_done(replica, task, ended_ms, outcome))
+        self.outside_batches += not is_in_batch
+        is_displaced = not is_in_batch and self.outside_batches <= REMARKS_MAX
+        if len(self._read) < REMARKS_MAX or is_displaced:
+            remarks = remarks_on(replica, task)
+            self._read.append(_ReadTask(task, ended_ms, outcome, remarks, is_in_batch))
 
-    def listed(self) -> list[DoneTask]:
-        latest = first_with_displaced(self._read, LISTED_MAX, lambda it: it["batch"] is not None)
-        ids = {task["id"] for task in latest}
-        return [it for it in self._read if it["id"] in ids or it["assumed"] or it["review_notes"]]
+    def listed(self, replica: Replica) -> list[DoneTask]:
+        first = first_with_displaced(self._read, LISTED_MAX, lambda it: it.is_in_batch)
+        latest = {it.task for it in first}
+        return [
+            _done(replica, it)
+            for it in self._read
+            if it.task in latest or it.remarks["assumed"] or it.remarks["review_notes"]
+        ]
+
+
+@define
+class _Findings:
+    """Collects what an account tells of its done tasks, which are added the latest first."""
+
+    context: Context
+    outcome_of: Callable[[WorknodeId], DeliveryOutcome]
+    goals: list[JudgedGoal]
+    statuses: Counter[str] = field(factory=Counter)
+    changed: Counter[str | None] = field(factory=Counter)
+    flagged: list[FlaggedTask] = field(factory=list)
+    reverted: list[RevertedTask] = field(factory=list)
+    work: _FinishedWork = field(factory=_FinishedWork)
+    batches_land: bool = False
+    #: The tasks that are not plain, after the times at which they ended.
+    notable: list[tuple[int, WorknodeId]] = field(factory=list)
+
+    def add(self, task: WorknodeId, ended_ms: int) -> None:
+        replica = self.context.node.replica
+        if plain := PlainTasks.of(self.context.node).find(task, is_done=True):
+            self.work.add(replica, task, ended_ms, _NO_OUTCOME, is_in_batch=plain.is_in_batch)
+            return
+        self.notable.append((ended_ms, task))
+        self.reverted += _reverted_by(self.context, task)
+        is_in_batch = batch_of(replica, task) is not None
+        outcome = self.outcome_of(task)
+        if (landing := outcome["landing"]) is not None:
+            self.statuses[landing["status"]] += 1
+            self.changed[changed_part(landing["status"], landing["receipt"])] += 1
+            self.batches_land |= is_in_batch
+        if outcome["judgement"]:
+            self.goals += _goals(replica, [task])
+        elif not (checked_task(replica.store, task) or part_of(replica.store, task)):
+            self.work.add(replica, task, ended_ms, outcome, is_in_batch=is_in_batch)
+        if outcome["flags"]:
+            self.flagged.append(_flagged(replica, task, outcome["flags"]))
 
 
 def _returned(
@@ -311,15 +367,15 @@ def _returned(
         }
 
 
-def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOutcome) -> DoneTask:
+def _done(replica: Replica, read: _ReadTask) -> DoneTask:
     return {
-        **task_reference(replica, task),
-        **remarks_on(replica, task),
-        "at": iso(ended_ms),
-        "landing": outcome["landing"],
-        "flags": outcome["flags"],
-        "pull_request": outcome["pull_request"],
-        "batch": _batch_key(replica, task),
+        **task_reference(replica, read.task),
+        **read.remarks,
+        "at": iso(read.ended_ms),
+        "landing": read.outcome["landing"],
+        "flags": list(read.outcome["flags"]),
+        "pull_request": read.outcome["pull_request"],
+        "batch": _batch_key(replica, read.task),
     }
 
 

@@ -164,6 +164,7 @@ async def _latest_first(index: Index, root: WorknodeId, since_ms: int) -> list[_
             batch.has_open = node.tasks.stage(task, now_ms) is not Stage.FAILED
 
     def note_tally(tally: Tally) -> bool:
+        assert tally.batch is not None, "no others were asked for"
         note((tally.parent, tally.batch), tally.began_ms, tally.latest, tally.changed_ms)
         return True
 
@@ -202,7 +203,7 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
             batch.running.append((milliseconds(claim.hlc), task))
 
     def count_tally(tally: Tally) -> bool:
-        if batch := by_name.get((tally.parent, tally.batch)):
+        if tally.batch is not None and (batch := by_name.get((tally.parent, tally.batch))):
             batch.stages[Stage.DONE] += tally.done
             batch.stages[Stage.CANCELLED] += tally.cancelled
             batch.add_cost(tally.micros)

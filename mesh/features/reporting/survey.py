@@ -9,6 +9,7 @@ from typing import Final
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.index.subtrees import inside
+from mesh.features.query.subtree_tasks import open_tasks_within
 from mesh.features.reporting.waits import Found, Waits
 from mesh.features.tasks.goals.breakdown import proposing_goal
 from mesh.operations.context import Context
@@ -70,8 +71,11 @@ class Survey:
         slices = query_slices(context.node)
         await refresh_backlog(node, slices)
         store = node.replica.store
-        tasks = node.tasks.open(with_parts=part_of(store, root) is not None)
-        read, unread = sample(node.tasks, filter(inside(store, root), tasks))
+        if part_of(store, root) is None:
+            tasks = open_tasks_within(node.tasks, root)
+        else:
+            tasks = list(filter(inside(store, root), node.tasks.open()))
+        read, unread = sample(node.tasks, tasks)
         survey = cls(Waits(context), read, unread=unread)
         # Whether a ready task waits for a file depends on the files of the tasks above it.
         for parent in {store.parent(task) for task in survey.tasks}:

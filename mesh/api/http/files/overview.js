@@ -70,7 +70,7 @@ export async function overview({ under, since }) {
     call('review', { node: under }),
     call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
   ]);
-  const report = background('report', 'report', { node: under, since: start });
+  const report = background('report', 'report', { node: under, since: start, answer: 'short' });
   const isSwarm = under && background('scope', 'show', { node: under, answer: 'short' })?.kind === 'swarm';
   const swarm = isSwarm && background('swarm', 'swarm_summary', { under, since: start });
   const { queues } = causes.some(isPull) ? await call('report', { node: under, queue: true }) : { queues: [] };

@@ -95,7 +95,6 @@ async def test_an_earlier_batch_hides_no_failure(anna, short_lists):
 
 async def test_a_batch_hides_no_incident(anna, monkeypatch):
     monkeypatch.setattr(incidents, "LOOKED_AT_MAX", LIMIT)
-    monkeypatch.setattr(incidents, "_RECENT", incidents._RECENT.replace("2000", str(LIMIT)))
     task = await anna.new("Corrected")
     await anna.do("claim", "bot", node=task)
     await anna.do("done", "bot", node=task)
@@ -167,7 +166,7 @@ async def test_tallies_give_the_same_answers_as_rows(
             now = anna.node.now()
             patch.setattr(type(anna.node), "now", lambda _, now=now: now)
             tallied = [await anna.do(name, **arguments) for name, arguments in queries]
-            patch.setattr(tallies._Tallies, "of_page", lambda *_: [])
+            patch.setattr(tallies._Tallies, "of_page", lambda *_, **__: [])
             assert tallied == [await anna.do(name, **arguments) for name, arguments in queries]
     assert any(anna.node.services.get(tallies._Tallies)._by_page.values())
 
