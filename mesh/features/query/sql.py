@@ -3,38 +3,46 @@ SQL queries on a copy of the tree, in plain tables.
 
 The copy is made for each query, or saved as a file for DB Browser, pandas or datasette. Changes to
 it never reach the mesh. The query runs in a child process with limited memory and time.
+
+A query's copy has only the tables and columns that the query names. Keeping a whole copy up to date
+instead would leave each text in one more file, which redactions and prunings would have to clean.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import sqlite3
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
-from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Any, Final, TypedDict
 
 import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import field, frozen
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
-from mesh.features.index.subtrees import descendants
+from mesh.core.progress import report_progress
+from mesh.features.agents.claim_views import results_of
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.spent import parameters
+from mesh.features.index.subtrees import Listing, descendants, visit
 from mesh.features.query import sql_process
-from mesh.features.query.export import ExportedView, exported_view
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
 from mesh.storage.mounts import temporary_folder
 from mesh.worknode.inputs import joined_text
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.redaction import redacted
-from mesh.worknode.text import Json, id_bytes
-from mesh.worknode.view import Views, WorknodeView
+from mesh.worknode.text import Json, id_bytes, id_text
+from mesh.worknode.view import LazyView
 
 #: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000
@@ -61,9 +69,61 @@ CREATE VIEW tasks AS SELECT * FROM worknodes WHERE kind IN ('task', 'subtask');
 CREATE VIEW links AS SELECT node, name, value AS other FROM fields
   WHERE name IN ('depends_on', 'blocks', 'related', 'discovered_from', 'also_child_of');
 """
+#: The table that each name stands for.
+_SOURCES: Final = {
+    "worknodes": "worknodes",
+    "tasks": "worknodes",
+    "fields": "fields",
+    "links": "fields",
+    "comments": "comments",
+    "results": "results",
+}
+#: The columns of `worknodes`, from an item's depth and view.
+_COLUMNS: Final[Mapping[str, Callable[[int, LazyView], Json]]] = {
+    "id": lambda _, view: view["id"],
+    "short": lambda _, view: view["short"],
+    "kind": lambda _, view: view["kind"],
+    "title": lambda _, view: view["title"],
+    "status": lambda _, view: view["status"],
+    "priority": lambda _, view: view["priority"],
+    "parent": lambda _, view: view["parent"],
+    "path": lambda _, view: view["path"],
+    "depth": lambda depth, _: depth,
+    "children": lambda _, view: view["children"],
+    "due": lambda _, view: view["fields"].get("due"),
+    "estimate_s": lambda _, view: view["fields"].get("estimate"),
+    "created_at": lambda _, view: view["created"]["at"],
+    "created_by": lambda _, view: view["created"]["by"],
+    "updated_at": lambda _, view: view["updated"]["at"],
+    "updated_by": lambda _, view: view["updated"]["by"],
+}
+_INDEXED_COLUMNS: Final = frozenset({"id", "kind", "status", "parent", "depth"})
+#: The ways in which SQL reads a column without naming it: `*`, `NATURAL JOIN` and `IN table`.
+_READS_UNNAMED: Final = re.compile(r"\*|natural|in\b(?<![a-z_]in)(?!\s*\()")
 
 
 Cell = str | int | float | None
+#: New rows by their table.
+_Rows = defaultdict[str, list[tuple[Cell, ...]]]
+
+
+@frozen
+class _Needs:
+    """The tables to fill, and the columns of `worknodes`."""
+
+    tables: frozenset[str] = frozenset(_SOURCES.values())
+    columns: frozenset[str] = frozenset(_COLUMNS)
+
+    @classmethod
+    def of(cls, query: str) -> _Needs:
+        """Return at least what *query* reads. A name in a string or a comment counts too."""
+        text = query.lower().replace("count(*)", "")
+        tables = frozenset(table for name, table in _SOURCES.items() if name in text)
+        if _READS_UNNAMED.search(text):
+            return cls(tables)
+        # The view `tasks` selects by kind, and SQLite may read the rows by either index.
+        named = (name for name in _COLUMNS if name in text)
+        return cls(tables, frozenset({"id", "kind", "parent", *named}))
 
 
 class SqlResult(TypedDict):
@@ -111,8 +171,12 @@ async def sql(context: Context, args: SqlArgs) -> SqlResult | SavedDatabase:
         parent = temporary_folder(context.node.home.path)
         with tempfile.TemporaryDirectory(prefix="mesh-sql-", dir=parent) as folder:
             path = Path(folder) / "mesh.db"
-            await _copy(context, path)
-            return await _query(path, query)
+            await _copy(context, path, _Needs.of(query))
+            result = await _query(path, query)
+    if len(result["rows"]) > ROWS_MAX:
+        del result["rows"][ROWS_MAX:]
+        context.warn(f"only the first {ROWS_MAX:,} rows are returned; {_USE_SAVE}")
+    return result
 
 
 async def _save(context: Context, path: Path) -> SavedDatabase:
@@ -128,76 +192,83 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
         ) from error
     with ExitStack() as cleanup:
         cleanup.callback(path.unlink)
-        count = await _copy(context, path)
+        count = await _copy(context, path, _Needs())
         cleanup.pop_all()
     return {"columns": [], "rows": [], "file": str(path), "worknodes": count}
 
 
-async def _copy(context: Context, path: Path) -> int:
-    """Copy all items of the tree into a new database, and return their number."""
+async def _copy(context: Context, path: Path, needs: _Needs) -> int:
+    """Copy what is needed of the tree into a new database, and return the number of items read."""
     root = context.node.replica.store.root
-    below = await descendants(context.node, root)
-    worknodes = chain([(0, root)], below)
+    is_in_index = needs.tables == {"worknodes"} and needs.columns <= _INDEXED_COLUMNS
+    below = await descendants(context.node, root) if needs.tables and not is_in_index else Listing()
+    total = len(below) + 1
     with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
         )
-        batch: list[tuple[int, ExportedView]] = []
-        async for row in each_view(context, worknodes, make=partial(_with_result_text, context)):
-            batch.append(row)
-            if len(batch) >= _INSERT_BATCH:
-                await trio.to_thread.run_sync(_insert, database, batch)
-                batch = []
-        await trio.to_thread.run_sync(_insert, database, batch)
+        rows = _Rows(list)
+        copied = 0
+        async for depth, view in each_view(context, chain([(0, root)], below), make=LazyView):
+            _add_rows(context, rows, needs, depth, view)
+            if (copied := copied + 1) % _INSERT_BATCH == 0:
+                await trio.to_thread.run_sync(_insert, database, rows)
+                rows.clear()
+                report_progress(f"copying the tree: {copied:,} of {total:,} items")
+        await trio.to_thread.run_sync(_insert, database, rows)
+        if is_in_index:
+            await _copy_from_index(await current_index(context.node), database)
         # `executescript` first commits the open transaction.
         await trio.to_thread.run_sync(database.executescript, _INDEXES)
-    return len(below) + 1
+    return total
 
 
-def _with_result_text(context: Context, views: Views, item: WorknodeId) -> ExportedView:
-    """Return the item's view, in which a result of several lines has its text too."""
+async def _copy_from_index(index: Index, database: sqlite3.Connection) -> None:
+    """Add the `_INDEXED_COLUMNS` of the items below the root, ten times as fast as from views."""
+    insert = "INSERT INTO worknodes (id, kind, status, parent, depth) VALUES (?, ?, ?, ?, ?)"
+
+    def add(depth: int, row: Sequence[Any]) -> None:
+        item, kind, facts, parent = row
+        status = index.facts(facts).status
+        database.execute(insert, (id_text(item), kind, status, id_text(parent), depth))
+
+    await visit(index, index.node.replica.store.root, "id, kind, facts, parent", add)
+
+
+def _add_rows(context: Context, rows: _Rows, needs: _Needs, depth: int, view: LazyView) -> None:
+    item = view["id"]
+    if "worknodes" in needs.tables:
+        cells = (
+            read(depth, view) if it in needs.columns else None for it, read in _COLUMNS.items()
+        )
+        rows["worknodes"].append(tuple(map(_to_cell, cells)))
+    if "fields" in needs.tables:
+        rows["fields"] += [(item, *pair) for pair in _values(view["fields"])]
+    if "comments" in needs.tables:
+        rows["comments"] += [
+            (item, comment.get("at"), comment.get("author"), comment.get("text"))
+            for comment in view["fields"].get("comments") or ()
+        ]
+    if "results" in needs.tables and view["kind"] in CLAIMABLE:
+        rows["results"] += [(item, *cells) for cells in _result(context, view.node)]
+
+
+def _result(context: Context, task: WorknodeId) -> Iterator[tuple[Cell, ...]]:
+    """Yield the task's result if it has one. A result of several lines has its text too."""
     replica = context.node.replica
-    view = exported_view(context, views, item)
-    result = view.get("result")
-    if result and (document := id_bytes(result["document"] or "")):
-        view["result"] = {
-            **result,
-            "text": redacted(replica, joined_text(replica, document, "body")),
-        }
-    return view
+    # Once it is in a file, a secret can no longer be found.
+    if result := redacted(replica, results_of(context, task)["result"]):
+        text = result["text"]
+        if document := id_bytes(result["document"] or ""):
+            text = redacted(replica, joined_text(replica, document, "body"))
+        yield result["at"], result["by"], text, result["document"]
 
 
-def _insert(database: sqlite3.Connection, views: list[tuple[int, ExportedView]]) -> None:
-    database.executemany(
-        f"INSERT INTO worknodes VALUES ({', '.join('?' * 16)})",  # noqa: S608 - question marks
-        [_row(depth, view) for depth, view in views],
-    )
-    values = [(view["id"], *pair) for _, view in views for pair in _values(view["fields"])]
-    database.executemany("INSERT INTO fields VALUES (?, ?, ?)", values)
-    comments = [
-        (view["id"], comment.get("at"), comment.get("author"), comment.get("text"))
-        for _, view in views
-        for comment in view["fields"].get("comments") or ()
-    ]
-    database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", comments)
-    results = [
-        (view["id"], result["at"], result["by"], result["text"], result["document"])
-        for _, view in views
-        if (result := view.get("result"))
-    ]
-    database.executemany("INSERT INTO results VALUES (?, ?, ?, ?, ?)", results)
-
-
-def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:
-    plain = ("id", "short", "kind", "title", "status", "priority", "parent", "path")
-    fields = view["fields"]
-    created = view["created"]
-    updated = view["updated"]
-    return (
-        *map(_to_cell, map(view.get, plain)),
-        *(depth, view["children"], _to_cell(fields.get("due")), _to_cell(fields.get("estimate"))),
-        *(created["at"], created["by"], updated["at"], updated["by"]),
-    )
+def _insert(database: sqlite3.Connection, rows: _Rows) -> None:
+    for table, values in rows.items():
+        if values:
+            insert = f"INSERT INTO {table} VALUES ({parameters(values[0])})"  # noqa: S608 - constants
+            database.executemany(insert, values)
 
 
 def _values(fields: Mapping[str, Json]) -> Iterator[tuple[str, Cell]]:
@@ -219,7 +290,7 @@ async def _query(path: Path, query: str) -> SqlResult:
     request = {
         "uri": path.as_uri() + "?mode=ro",
         "query": query,
-        "rows": ROWS_MAX,
+        "rows": ROWS_MAX + 1,
         "result_bytes": RESULT_BYTES_MAX,
         "memory_bytes": MEMORY_BYTES_MAX,
         "seconds": QUERY_S_MAX,
