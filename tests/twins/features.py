@@ -110,7 +110,7 @@ class Restart(Feature):
         MayDiffer("The key `part` says which part is meant", "show.part.* logs.part task_log.part"),
         MayDiffer(
             "The address stays `pending` while its part runs or asks",
-            "*.status report.by_status.*",
+            "*.status report.by_status.* status_counts.*",
         ),
         MayDiffer(
             "Setting the address to `pending` ends no wait of its part",

@@ -211,8 +211,8 @@ class RestRoutes:
 
     async def progress(self, request: Request) -> Response:
         """Report the percentage of completed tasks, optionally only in the subtree `under`."""
-        args = {"under": request.query_params.get("under"), "kind": "task", "fields": "status"}
-        count = Counter([task["status"] async for task in self._all_listed(request, args)])
+        args = {"under": request.query_params.get("under")}
+        count = Counter[str](await call_operation(self.calls, request, "status_counts", args))
         total = count.total() - count["cancelled"]
         done = count["completed"]
         percent = round(100 * done / total, 1) if total else 0.0

@@ -11,6 +11,7 @@ Lists:
 - `stage_words` decides which stages a word in a filter selects.
 - `saved_views` stores named queries as items, which makes them available to every member.
 - `board` groups tasks into columns.
+- `status_counts` counts tasks by their status.
 - `dependency_graph` returns a subtree's dependencies, and counts the tasks that each task blocks.
 - `activity` summarizes the end of the log, for `mesh log`.
 - `heartbeats` lists when each other member was last heard.

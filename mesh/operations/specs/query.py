@@ -156,6 +156,19 @@ _BOARD: Final = Operation(
     may="read",
 )
 
+_STATUS_COUNTS: Final = Operation(
+    "status_counts",
+    "mesh.features.query.status_counts:status_counts",
+    (_UNDER,),
+    effect="read",
+    is_command=False,
+    help="Count the items of the kind `task` by their status.",
+    answer="the number of tasks for each status that occurs",
+    errors=(MISSING,),
+    may="read",
+    subtree=("under",),
+)
+
 _SINCE: Final = Argument(
     "since", default="1d", help="The start of the period: 'this week', 7d, a date."
 )
@@ -317,6 +330,7 @@ WEB: Final = Family(
     "Work",
     (
         _BOARD,
+        _STATUS_COUNTS,
         _SUMMARY,
         _SWARM_SUMMARY,
         _SWARM_LIST,
