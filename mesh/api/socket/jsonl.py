@@ -44,7 +44,7 @@ from mesh.operations.version import CONFINE, VERSION, require_supported_program
 
 _READ_BYTES: Final = 64 * 1024
 #: How often a long call shows that it is advancing; far less than its client waits in silence.
-ACTIVITY_S: Final = 5.0
+ACTIVITY_S: Final = 1.0
 #: The allowance for the rest of a request besides its arguments.
 _FRAME_BYTES: Final = 1024
 #: A line over a megabyte must start with its operation, since few operations allow that size.

@@ -9,6 +9,7 @@ import trio
 
 from capability.ids import WorknodeId
 from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.core.progress import report_progress
 from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import (
     Caller,
@@ -21,6 +22,8 @@ from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.features.memory.messages import address_of, send
+from mesh.features.query.listing import each_view
+from mesh.features.query.subtree_tasks import open_tasks_within
 from mesh.features.tasks.batches import batches
 from mesh.features.tasks.batches.child_links import warn_of_calls
 from mesh.features.tasks.batches.mapped_tasks import failed_children
@@ -33,10 +36,11 @@ from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
+from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.gates import checked_task
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.names import short_id
 from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
@@ -44,7 +48,7 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.steps import fresh_start_write
 from mesh.worknode.task_state import CANCELLED
 from mesh.worknode.text import instant_value, parse_duration, to_json
-from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.view import Views, WorknodeSummary, kind_of
 
 #: How long a handed-off task is reserved for its recipient.
 HANDOFF_TIME: Final = "10m"
@@ -52,6 +56,8 @@ _HANDOFF_MS: Final = 600_000
 #: The polling interval for changes that raise no event, such as the end of a backoff.
 _POLL_S: Final = 2.0
 _READY: Final = "ready"
+#: The tasks that a redrive requeues in one entry. Other calls wait for that, about 20 ms.
+_REQUEUED_AT_ONCE: Final = 16
 #: Assignees that stand for the caller.
 _ME: Final = frozenset({"me", "myself"})
 #: Statuses that a task never leaves by itself.
@@ -135,7 +141,8 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         await shortcuts.reopen(context, root, None)
     else:
         tasks = await _requeue_all(context, tasks, is_fresh=args["fresh"])
-    return [context.response(task_id) for task_id in tasks]
+    make = Views.brief if context.is_short else Views.view
+    return [view async for _, view in each_view(context, ((0, it) for it in tasks), make=make)]
 
 
 def _check_redrive_options(args: RedriveArgs) -> None:
@@ -179,7 +186,7 @@ async def _ended_tasks(
         return [root]
     if args["resume"]:
         return await _cancelled_tasks(context, root, batch)
-    failed = _failed_tasks(context, root, batch)
+    failed = await _failed_tasks(context, root, batch)
     if not failed and stage is not None:
         raise Precondition(
             f"{short} has neither failed nor expired, so it cannot be requeued",
@@ -188,18 +195,19 @@ async def _ended_tasks(
     return failed
 
 
-def _failed_tasks(
+async def _failed_tasks(
     context: Context, root: WorknodeId, batch: batches.Contents | None
 ) -> list[WorknodeId]:
     store = context.node.replica.store
     backlog = context.node.tasks
     failed = []
-    open_tasks = backlog.open(with_parts=False)
+    slices = query_slices(context.node)
+    await refresh_backlog(context.node, slices)
+    open_tasks = open_tasks_within(backlog, root)
     for task_id in open_tasks if batch is None else sorted({*batch.unfinished()} & {*open_tasks}):
         current = backlog.row(current_part(store, task_id)) or backlog.row(task_id)
         assert current is not None, "it is open"
-        has_failed = current.status in {"failed", "expired"} or has_expired(context, task_id)
-        if has_failed and (task_id == root or root in ancestors_of(store, task_id)):
+        if current.status in {"failed", "expired"} or has_expired(context, task_id):
             failed.append(task_id)
     return failed
 
@@ -222,6 +230,7 @@ async def _requeue_all(
 ) -> list[WorknodeId]:
     """Return the requeued tasks, which include the failed children of their maps."""
     requeued = list(tasks)
+    slices = query_slices(context.node)
     for task_id in tasks:
         part = current_part(context.node.replica.store, task_id)
         if is_fresh:
@@ -230,8 +239,13 @@ async def _requeue_all(
         elif children := without_handled(context, failed_children(context, part)):
             # Requeue failed children before their task, which would otherwise fail on them again.
             requeued[:0] = sorted(children - set(requeued), reverse=True)
-    for task_id in requeued:
-        await requeue(context, task_id, is_afresh=is_fresh)
+        await slices.next()
+    for first in range(0, len(requeued), _REQUEUED_AT_ONCE):
+        chunk = requeued[first : first + _REQUEUED_AT_ONCE]
+        async with context.node.one_entry():
+            for task_id in chunk:
+                await requeue(context, task_id, is_afresh=is_fresh)
+        report_progress(f"requeued {first + len(chunk):,} of {len(requeued):,} tasks")
     return requeued
 
 
