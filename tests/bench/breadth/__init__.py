@@ -12,4 +12,6 @@ A row's class says what its cost may follow:
 | `questions` | What is asked. Reads come from the registry, so a new one is measured by itself |
 | `homes` | Runs a node, and measures one call |
 | `survey` | Measures all rows on one home |
+| `counts` | The small form for CI, which counts function calls |
+| `busy` | Times reads on a node that is serving tasks |
 """

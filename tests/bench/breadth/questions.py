@@ -35,7 +35,7 @@ ARGUMENTS: dict[str, dict[str, Any] | None] = {
     "tenant_show": {"under": "/Shop", "name": "t0"},
     "view_show": {"name": "failed"},
     "batch_page": {"under": "/Batches", "batch": "squares"},
-    "sql": {"query": "SELECT count(*) FROM sqlite_master"},
+    "sql": {"query": "SELECT status, count(*) FROM tasks GROUP BY status"},
     "recall": {"text": "receipt"},
     "error_find": {"text": "declined"},
     "search": {"text": "Rotate"},
@@ -57,7 +57,7 @@ SPANNING = {
     *("list", "tree", "export", "sql", "report", "board", "period_summary"),
     *("swarm_summary", "swarm_list", "causes", "ready", "backlog"),
     *("dependency_graph", "view_show", "batch_list", "regions"),
-    *("stats", "health", "index_check"),
+    *("stats", "health", "index_check", "status_counts"),
 }
 #: Further questions, as `class operation arguments`.
 QUESTIONS = """
@@ -79,6 +79,7 @@ one budget_show {"node": "/Shop/t0"}
 one why {"node": "{waiting}"}
 all why {"node": "/Shop"}
 one list {"limit": 20}
+one list {"limit": 20, "past": "{failed}"}
 one list {"limit": 20, "sort": "-created"}
 one list {"limit": 20, "status": "failed"}
 one list {"limit": 20, "stage": "failed"}
@@ -115,6 +116,7 @@ one history {"node": "/Shop/big"}
 one file_list {"node": "/Shop/t0"}
 one artifacts {"node": "/Shop/t0"}
 one dep_tree {"node": "/Shop/t0"}
+all sql {"query": "SELECT title, updated_at FROM tasks ORDER BY updated_at DESC LIMIT 20"}
 all prune {"older_than": "30d", "dry_run": true}
 """
 #: Writes, in order. Each is made twice, unless a line starts with `!`.
@@ -189,10 +191,9 @@ PAGES: dict[str, list[tuple[str, dict[str, Any]]]] = {
         ("questions", {}),
         ("review", {}),
         ("board", {"review": True, "state": "stuck", "limit": 100}),
-        ("period_summary", {"since": "1d", "steps": 1}),
-        ("report", {"since": "1d"}),
+        ("report", {"since": "1d", "answer": "short"}),
     ],
-    "mesh": [("agents", {}), ("status", {}), ("heartbeats", {})],
+    "mesh": [("agents", {}), ("status", {}), ("heartbeats", {}), ("period_summary", {})],
 }
 
 

@@ -60,14 +60,15 @@ async def refuse(task: mesh.Task, order: Order) -> None:
 ship = mesh.Handler[Order, None](app, "ship")
 
 
-async def add_finished(m: Any, size: int) -> None:
-    """Finish *size* tasks: half in the tenant `big`, and the rest in tenants of 50."""
+async def add_finished(m: Any, size: int, *, before: int = 0) -> None:
+    """Raise the finished tasks to *size*: half in the tenant `big`, the rest in tenants of 50."""
     swarm = await app.swarm(m)
     await m.set_tenants(swarm, running=16)
     await m.set_budget(swarm, cost=1_000, per="30d", hard=True, each_tenant=True)
-    for part in range(size // TENANT_TASKS):
+    for part in range(before // TENANT_TASKS, size // TENANT_TASKS):
         tenant = "big" if part % 2 else f"t{part // 2}"
         await sell.submit_many(m, orders(part * TENANT_TASKS, TENANT_TASKS), tenant=tenant)
+        await asyncio.sleep(0.002)  # In virtual time, all would be created at the same instant.
     await app.serve(m, sell, jobs=32, until_empty=True)
 
 

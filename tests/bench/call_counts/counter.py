@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 import threading
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from types import CodeType, FrameType
@@ -52,3 +54,15 @@ class CallCounter:
             if not module.startswith(_UNCOUNTED):
                 found[f"{module}:{code.co_qualname}"] += count
         return found
+
+
+@contextmanager
+def counting() -> Iterator[CallCounter]:
+    """Count the calls of this thread, and of those that start, only within the block."""
+    counter = CallCounter()
+    counter.add_this_thread()
+    try:
+        yield counter
+    finally:
+        sys.setprofile(None)
+        threading.setprofile(None)
