@@ -51,6 +51,8 @@ async def show(context: Context, args: LandingApprovalsArgs) -> Approvals:
     named = set(map(id_bytes, args["tasks"]))
     for _, task_id in await descendants(context.node, replica.store.root, WITH_TARGET):
         await slices.next()
+        if task_id not in named and pull_request_of(replica, task_id) is None:
+            continue
         target = target_of(replica, task_id) if context.can_see(task_id) else None
         if target is None or not is_same_repository(target["repository"], args["repository"]):
             continue

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from mesh.features.index.subtrees import WITH_TARGET, descendants
+from capability.ids import WorknodeId
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import WITH_TARGET, scan
 from mesh.features.landing.records import is_same_repository, landing_of, target_of
 from mesh.operations.args import LandingLastArgs
 from mesh.operations.context import Context
@@ -18,11 +20,18 @@ class LastLanding(TypedDict):
 
 
 async def show(context: Context, args: LandingLastArgs) -> LastLanding:
-    """Cost: O(tasks that land). It is needed only while the branch cannot be fetched."""
+    """Cost: a scan of the index, and the tasks that have changed since that landing."""
     replica = context.node.replica
     slices = TimeSlices(context.node)
+    tasks: list[tuple[int, WorknodeId]] = []
+    index = await current_index(context.node)
+    await scan(
+        index, replica.store.root, "changed_hlc, id", WITH_TARGET, lambda *it: tasks.append(it)
+    )
     landings: list[tuple[int, str]] = []
-    for _, task_id in await descendants(context.node, replica.store.root, WITH_TARGET):
+    for changed_hlc, task_id in sorted(tasks, reverse=True):
+        if landings and changed_hlc < max(landings)[0]:
+            break
         await slices.next()
         result = replica.store.task_state(task_id).result
         landing = landing_of(replica, task_id) if result and context.can_see(task_id) else None

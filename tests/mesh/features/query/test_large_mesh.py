@@ -15,6 +15,7 @@ from mesh.features.agents.usage import counted_runs, total_usage
 from mesh.features.index import subtrees, tallies
 from mesh.features.index.service import current_index
 from mesh.features.index.usage_sums import usage_below
+from mesh.features.landing import last_landing
 from mesh.features.query import listing, reports, sql
 from mesh.features.reporting.plain_tasks import PlainTasks, read_plain
 from mesh.features.tree import task_history
@@ -22,6 +23,7 @@ from mesh.operations import timeslice
 from mesh.worknode.view import walk
 from tests.mesh.features.index.workload import disable_backoff, routine_work, work
 from tests.mesh.features.members import mesh_of
+from tests.mesh.features.reporting.deliveries import REPOSITORY, delivered, land, merge_of
 from tests.work import counted
 
 LISTS = (
@@ -284,6 +286,16 @@ async def test_a_long_copy_shows_its_progress(anna, monkeypatch):
     with report_progress_to(lines.append):
         await anna.do("sql", query="SELECT title FROM tasks")
     assert any(line.startswith("copying the tree: 2 of") for line in lines)
+
+
+async def test_the_last_landing_is_found_without_reading_the_earlier_ones(anna, monkeypatch):
+    tasks = [await delivered(anna, f"Change {number}") for number in range(4)]
+    for task in reversed(tasks):
+        await land(anna, task)
+    read, landing_of = [], last_landing.landing_of
+    monkeypatch.setattr(last_landing, "landing_of", lambda *it: read.append(it) or landing_of(*it))
+    last = await anna.do("landing_last", branch="main", repository=REPOSITORY)
+    assert last == {"commit": merge_of(tasks[0])} and len(read) == 1
 
 
 async def test_a_redrive_writes_many_tasks_in_one_entry(anna):
