@@ -47,7 +47,7 @@ ARGUMENTS: dict[str, dict[str, Any] | None] = {
     "gate_check": {"node": "{ready}"},
     "trigger_test": {"node": "{schedule}"},
     "schedule_find": {"under": "/Shop", "key": "1", "tenant": "t1"},
-    # These need the work of coding agents.
+    # These need the work of coding agents. `LANDED` has `diff`.
     "landing_sync": None,
     "task_log": None,
     "diff": None,
@@ -147,6 +147,27 @@ one emit {"type": "deploy"}
 !all archive {"node": "{big}"}
 !all unarchive {"node": "{big}"}
 !all cancel {"node": "{big}"}
+"""
+#: Reads that are repeated once a tenth as many tasks have landed in the project `/Code`.
+LANDED = """
+one show {"node": "{landed}"}
+one show {"node": "/Code"}
+one diff {"node": "{landed}"}
+one audit {"what": "{commit}"}
+one list {"under": "/Code", "limit": 20, "sort": "-created"}
+one report {"queue": true}
+one review {}
+one prime {}
+one landing_queue {"branch": "main", "repository": "{repository}"}
+one landing_target {"branch": "main", "repository": "{repository}"}
+one landing_reverts {"branch": "main", "repository": "{repository}"}
+one landing_last {"branch": "main", "repository": "{repository}"}
+one pull_request_tasks {"repository": "{repository}"}
+all landing_approvals {"path": "README.md", "repository": "{repository}"}
+all causes {}
+all health {}
+all board {}
+all report {"node": "/Code", "answer": "short"}
 """
 #: Commands that run with and without a node.
 COMMANDS = """

@@ -16,8 +16,18 @@ from functools import partial
 
 import mesh
 from tests.bench.breadth.homes import Cost, Home, Refused
-from tests.bench.breadth.questions import COMMANDS, MCP_TOOLS, PAGES, ROUTES, WRITES, reads, rows
+from tests.bench.breadth.questions import (
+    COMMANDS,
+    LANDED,
+    MCP_TOOLS,
+    PAGES,
+    ROUTES,
+    WRITES,
+    reads,
+    rows,
+)
 from tests.bench.breadth.service import SECRET, Order, sell, ship
+from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of, merge_of
 
 #: A call is repeated while its repetitions have cost less than this.
 REPEAT_MS = 200.0
@@ -42,6 +52,23 @@ def fetch(port: int, token: str, path: str, body: str = "") -> None:
     )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
         response.read()
+
+
+def land(home: Home, project: str, number: int) -> str:
+    """Make the calls of a worker and a lander for a new task, without git. Return the task."""
+    task: str = home.ask("create", {"title": f"Change {number}", "under": project})["id"]
+    commit, merge = commit_of(task), merge_of(task)
+    passed = {"outcome": "passed", "command": "make test", "tree": "c" * 40}
+    for session, name, arguments in [
+        ("agent", "claim", {}),
+        ("agent", "change_begin", {"repository": REPOSITORY, "target": "main", "via": "origin"}),
+        ("agent", "change_record", {"repository": REPOSITORY, "base": BASE, "commit": commit}),
+        ("agent", "done", {"commit": commit, "result": f"Made change {number}."}),
+        ("lander", "landing_receipt", {"delivered": commit, "commit": merge, **passed}),
+        ("lander", "landing_accept", {"branch": "main", "commit": merge, "merged": commit}),
+    ]:
+        home.ask(name, {"node": task, "session": session, **arguments})
+    return task
 
 
 class Survey:
@@ -184,6 +211,17 @@ class Survey:
         tenant = home.ask("archive", {"node": "/Shop/t3"})["id"]
         once(home, "all", "mesh prune, one tenant", partial(then_search, "prune", tenant, "--yes"))
 
+    def landed(self, home: Home, size: int) -> None:
+        questions = [(*row, f"landed {row[1]} {row[2]}") for row in rows(LANDED)]
+        if not any(self.only.search(title) for *_, title in questions):
+            return
+        project = home.ask("create", {"title": "Code", "kind": "project"})["id"]
+        tasks = [land(home, project, number) for number in range(size // 10)]
+        home.items |= {"landed": tasks[0], "commit": merge_of(tasks[0]), "repository": REPOSITORY}
+        home.settle()
+        for growth, name, text, title in questions:
+            self.add(home, growth, title, partial(home.ask, name, json.loads(home.fill(text))))
+
     def joining(self, home: Home) -> None:
         if not self.only.search("mesh join"):
             return
@@ -237,6 +275,7 @@ class Survey:
             self.joining(home)
             self.writes(home)
             self.upkeep(home, size)
+            self.landed(home, size)
             self.stopping(home)
         finally:
             home.stop()
