@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from heapq import nlargest
-from itertools import groupby
+from itertools import batched, groupby
 from math import inf
 from operator import itemgetter
 from struct import Struct
@@ -309,8 +309,10 @@ async def visit(
             is_slow = row is None and misses_left == 0 and depth_max is None
             if is_slow and (found := await _few_matches(index, root, columns, where)) is not None:
                 rest = found[bisect_right(found, tuple(walk.position), key=itemgetter(0)) :]
-                for position, match in rest[: None if limit is None else limit - taken]:
-                    take(len(position), match)
+                wanted = rest[: None if limit is None else limit - taken]
+                for matches in batched(wanted, _STEP_ROWS, strict=False):
+                    for position, match in matches:
+                        take(len(position), match)
                     await slices.next()
                 break
             if number % _STEP_ROWS == 0:

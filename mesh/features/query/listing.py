@@ -434,7 +434,10 @@ def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predica
     for name, values in (("labels", any_of(query.label)), ("assignees", any_of(assignees))):
         if values and all(v and v == v.strip() and v.lower() not in NULL_WORDS for v in values):
             sql = " OR ".join("instr(tags, ?)" for _ in values)
-            hint &= others | Where(f"({sql})", tuple(tag(name, value) for value in values))
+            # Only tasks have tags. Of the other items, only these come in thousands.
+            is_rare = Where("kind NOT IN ('swarm', 'artefact', 'result')")
+            untagged = others & (is_rare | _has_any_text(values))
+            hint &= untagged | Where(f"({sql})", tuple(tag(name, value) for value in values))
     return hint
 
 
@@ -462,11 +465,14 @@ def _statuses_condition(statuses: Sequence[str], kinds: KindRegistry) -> Where:
 
 def _handlers_condition(query: Query) -> Where:
     """A handler's tasks have its skill, which is part of their searchable text."""
-    skills = tuple(storable(unaccented(skill_of(name))) for name in any_of(query.handler))
-    if not skills:
-        return EVERYTHING
-    has_any = " OR ".join("instr(text, ?)" for _ in skills)
-    return Where(f"EXISTS (SELECT 1 FROM text WHERE text.key = item.key AND ({has_any}))", skills)  # noqa: S608
+    skills = [skill_of(name) for name in any_of(query.handler)]
+    return _has_any_text(skills) if skills else EVERYTHING
+
+
+def _has_any_text(values: Sequence[str]) -> Where:
+    texts = tuple(storable(unaccented(value)) for value in values)
+    has_any = " OR ".join("instr(text, ?)" for _ in texts)
+    return Where(f"EXISTS (SELECT 1 FROM text WHERE text.key = item.key AND ({has_any}))", texts)  # noqa: S608
 
 
 def _among(column: str, values: Sequence[object]) -> Where:

@@ -148,7 +148,7 @@ one emit {"type": "deploy"}
 !all unarchive {"node": "{big}"}
 !all cancel {"node": "{big}"}
 """
-#: Reads that are repeated once a tenth as many tasks have landed in the project `/Code`.
+#: Reads that are repeated once three tenths as many tasks have landed in the project `/Code`.
 LANDED = """
 one show {"node": "{landed}"}
 one show {"node": "/Code"}

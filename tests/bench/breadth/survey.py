@@ -216,7 +216,8 @@ class Survey:
         if not any(self.only.search(title) for *_, title in questions):
             return
         project = home.ask("create", {"title": "Code", "kind": "project"})["id"]
-        tasks = [land(home, project, number) for number in range(size // 10)]
+        # At 1,000 tasks, fewer would all stay in the cache of recently read records.
+        tasks = [land(home, project, number) for number in range(size * 3 // 10)]
         home.items |= {"landed": tasks[0], "commit": merge_of(tasks[0]), "repository": REPOSITORY}
         home.settle()
         for growth, name, text, title in questions:

@@ -16,7 +16,7 @@ from mesh.features.index import subtrees, tallies
 from mesh.features.index.service import current_index
 from mesh.features.index.usage_sums import usage_below
 from mesh.features.landing import last_landing
-from mesh.features.query import listing, reports, sql
+from mesh.features.query import durations, listing, reports, sql
 from mesh.features.reporting.plain_tasks import PlainTasks, read_plain
 from mesh.features.tree import task_history
 from mesh.operations import timeslice
@@ -296,6 +296,21 @@ async def test_the_last_landing_is_found_without_reading_the_earlier_ones(anna, 
     monkeypatch.setattr(last_landing, "landing_of", lambda *it: read.append(it) or landing_of(*it))
     last = await anna.do("landing_last", branch="main", repository=REPOSITORY)
     assert last == {"commit": merge_of(tasks[0])} and len(read) == 1
+
+
+async def test_a_duration_is_predicted_without_reading_many_siblings(anna, monkeypatch):
+    monkeypatch.setattr(durations, "_SIBLINGS_MAX", 3)
+    await finish(anna, 4)
+    task = await anna.new("Next")
+    await current_index(anna.node)
+    monkeypatch.delattr(durations, "took_s")
+    assert (await anna.do("show", node=task))["expected_s"] is not None
+
+
+async def test_a_swarm_is_listed_by_its_label(anna):
+    swarm = await anna.new("Shop", kind="swarm", set=[["labels", "Über VIP"]])
+    await anna.new("Other", kind="swarm")
+    assert [it["id"] for it in await anna.do("list", label="über vip")] == [swarm]
 
 
 async def test_a_redrive_writes_many_tasks_in_one_entry(anna):
