@@ -219,6 +219,9 @@ class Survey:
         # At 1,000 tasks, fewer would all stay in the cache of recently read records.
         tasks = [land(home, project, number) for number in range(size * 3 // 10)]
         home.items |= {"landed": tasks[0], "commit": merge_of(tasks[0]), "repository": REPOSITORY}
+        # A stop moves the landed tasks to disk, where otherwise only the large home has them.
+        home.stop()
+        home.start("up")
         home.settle()
         for growth, name, text, title in questions:
             self.add(home, growth, title, partial(home.ask, name, json.loads(home.fill(text))))
