@@ -38,6 +38,8 @@ PRUNING_NAMES: Final = (
     "pruning_renamed",
     "pruning_reopened",
 )
+#: The steps in which a redaction replaces the search index, in order.
+REDACTION_NAMES: Final = ("redaction_begun", "redaction_copied", "redaction_renamed")
 
 
 def _ignore(name: str) -> None:
@@ -54,7 +56,7 @@ def parse(setting: str) -> tuple[str, int]:
         ValueError: The name or count is invalid, so the test would never crash.
     """
     name, _, count = setting.partition(":")
-    if name not in NAMES + PRUNING_NAMES:
+    if name not in NAMES + PRUNING_NAMES + REDACTION_NAMES:
         raise ValueError(
             f"{VARIABLE}={setting!r}: unknown crash point {name!r}; use one of {NAMES}"
         )

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -37,7 +37,7 @@ from mesh.replica.pruning.exchange import Attempt
 from mesh.replica.pruning.rewrite import Rewrite, Steps, fetch_manifest, sign
 from mesh.replica.pruning.safeguards import reaches_floors
 from mesh.storage import SqliteStore
-from mesh.storage.index_file import delete_index
+from mesh.storage.index_file import NAME, PRUNED_NAME, REDACTED_NAME, delete_copy, delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
 from mesh.worknode.redaction import redacted_texts
 
@@ -48,6 +48,19 @@ IN_USE_S_MAX: Final = 300.0
 IN_USE_POLL_S: Final = 1.0
 #: The pause before files that could not be deleted yet are tried again.
 _FILES_RETRY_S: Final = 60.0
+
+
+class PrunableIndex(Protocol):
+    """A search index that can outlast a pruning, by writing the file `PRUNED_NAME`."""
+
+    async def begin_pruned(self, rewrite: Rewrite) -> None:
+        """Do nearly all of the work, unless it is done already."""
+
+    def finish_pruned(self, rewrite: Rewrite) -> bool:
+        """While the node stands still, close the index. Return whether the file is complete."""
+
+    def forget_pruned(self) -> None:
+        """End the work, whether or not the database was swapped."""
 
 
 @define(eq=False)
@@ -63,6 +76,7 @@ class Pruner:
     rewrite: Rewrite | None = None
     erased: ErasedTexts = field(init=False)
     files: PrunedFiles = field(init=False)
+    index: PrunableIndex | None = None
     #: Called when the new database has been swapped in. They must not read the replica.
     after_swap: list[Callable[[], None]] = field(factory=list)
     _wake: trio.Event = field(factory=trio.Event)
@@ -143,6 +157,8 @@ class Pruner:
                 stall_s = await self._swap_when_unused(rewrite, target)
         finally:
             self.rewrite = None
+            if self.index is not None:
+                self.index.forget_pruned()
             self._remove_target()
         fields = ("generation", pruning.order.generation), ("stall_ms", round(stall_s * 1000))
         self.log(Log("info", "pruning.done", fields))
@@ -166,6 +182,8 @@ class Pruner:
         finish = partial(self._finish, rewrite, target)
         swap = partial(self._swap, rewrite, target)
         while True:
+            if self.index is not None:
+                await self.index.begin_pruned(rewrite)
             await self._build(rewrite, rewrite.prepare_to_finish())
             reach("pruning_built")
             try:
@@ -192,13 +210,19 @@ class Pruner:
         target.sync()
 
     def _swap(self, rewrite: Rewrite, target: SqliteStore) -> Swapped:
-        # Before the rename, so that no crash leaves pruned text in it.
-        delete_index(self.path.parent)
+        home = self.path.parent
+        has_index = self.index is not None and self.index.finish_pruned(rewrite)
+        # Before the rename, so that no crash leaves pruned text in them.
+        delete_index(home)
+        delete_copy(home / REDACTED_NAME)
         # The keeper's caller may hang up before it has deleted the files.
         self._files_due_s = 0.0
         self._wake.set()
         self.erased.swapped(sorted(redacted_texts(rewrite.new.store, rewrite.replica.body_of)))
         self.store.replace_with(target, reach)
+        if has_index:
+            with suppress(OSError):  # The index is then rebuilt.
+                (home / PRUNED_NAME).replace(home / NAME)
         for notify in self.after_swap:
             notify()
         return Swapped(tuple(sorted(rewrite.changed)))
@@ -214,6 +238,7 @@ class Pruner:
     def _remove_target(self) -> None:
         with suppress(OSError):  # The next pruning reports it.
             remove(self.path)
+            delete_copy(self.path.with_name(PRUNED_NAME))
 
 
 def _explained(error: Exception) -> MeshError:

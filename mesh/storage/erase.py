@@ -21,6 +21,8 @@ _FILES: Final = (
     "mesh.db.part",
     "mesh.db.pruning*",
     "index.db.check*",
+    "index.db.pruning*",
+    "index.db.redacting*",
     "pruned-files",
 )
 

@@ -10,15 +10,19 @@ from __future__ import annotations
 import os
 import sqlite3
 import tempfile
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 from zlib import crc32
 
 from mesh.core.errors import StorageError
+from mesh.storage.fsync import full_fsync
 
 NAME: Final = "index.db"
+#: The files that are to replace it after a redaction, and after a pruning.
+REDACTED_NAME: Final = f"{NAME}.redacting"
+PRUNED_NAME: Final = f"{NAME}.pruning"
 _DAMAGE: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
 _PRAGMAS: Final = """
     PRAGMA journal_mode = WAL;
@@ -48,8 +52,7 @@ def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
     """
     version = crc32("".join(schema).encode()) >> 1 or 1
     if home is not None:
-        # SQLite would create it with the umask's mode. The WAL and shm files copy this file's mode.
-        os.close(os.open(home / NAME, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600))
+        _create(home / NAME)
     path = ":memory:" if home is None else home / NAME
     # The garbage collector may close the connection from any thread.
     database = sqlite3.connect(path, isolation_level=None, timeout=0, check_same_thread=False)
@@ -69,6 +72,65 @@ def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
     return open_index(home, schema)
 
 
+def _create(path: Path) -> None:
+    # SQLite would create it with the umask's mode. The WAL and shm files copy this file's mode.
+    os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600))
+
+
+@contextmanager
+def _copy_of_index(path: Path) -> Iterator[sqlite3.Connection]:
+    """Copy the last commit of the index beside *path* into that empty file, for one block."""
+    index = path.with_name(NAME)
+    try:
+        with (
+            closing(sqlite3.connect(f"{index.as_uri()}?mode=ro", uri=True)) as source,
+            # Under instrumentation, `connect` returns a proxy, which `backup` refuses as a target.
+            closing(sqlite3.Connection(path, isolation_level=None)) as copy,
+        ):
+            copy.execute("PRAGMA synchronous = OFF")
+            source.backup(copy)
+            source.close()
+            copy.executescript("PRAGMA journal_mode = OFF; PRAGMA temp_store = MEMORY")
+            yield copy
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def _command_full_text(database: sqlite3.Connection, command: str) -> None:
+    query = "SELECT name FROM sqlite_master WHERE sql LIKE '%USING fts5%'"
+    for (table,) in database.execute(query).fetchall():
+        database.execute(f"INSERT INTO {table} ({table}) VALUES (?)", (command,))  # noqa: S608
+
+
+@contextmanager
+def edited_copy(path: Path) -> Iterator[sqlite3.Connection]:
+    """
+    Let a block edit a copy of the index, and write only the rows that are left to *path*. Blocks.
+
+    Raises:
+        OSError, sqlite3.Error: The caller should call `delete_copy`.
+    """
+    delete_copy(path)
+    draft = path.with_name(f"{path.name}-draft")
+    _create(draft)
+    with _copy_of_index(draft) as copy:
+        copy.execute("BEGIN")
+        yield copy
+        # FTS5 only marks the words of a deleted row.
+        _command_full_text(copy, "rebuild")
+        copy.execute("COMMIT")
+        _create(path)
+        copy.execute("VACUUM INTO ?", (os.fspath(path),))
+    with path.open("rb") as file:
+        full_fsync(file.fileno())
+
+
+def delete_copy(path: Path) -> None:
+    """Delete a file of `edited_copy`, with its draft and journals. Raises OSError."""
+    for part in path.parent.glob(f"{path.name}*"):
+        part.unlink(missing_ok=True)
+
+
 def find_damage(home: Path) -> str:
     """
     Describe the first damage in the index file; empty if there is none, or no file. Blocks.
@@ -84,16 +146,8 @@ def find_damage(home: Path) -> str:
     handle, name = tempfile.mkstemp(prefix=f"{NAME}.check", dir=home)
     os.close(handle)
     try:
-        with (
-            closing(sqlite3.connect(f"{(home / NAME).as_uri()}?mode=ro", uri=True)) as source,
-            # Under instrumentation, `connect` returns a proxy, which `backup` refuses as a target.
-            closing(sqlite3.Connection(name, isolation_level=None)) as copy,
-        ):
-            copy.execute("PRAGMA synchronous = OFF")
-            source.backup(copy)
-            query = "SELECT name FROM sqlite_master WHERE sql LIKE '%USING fts5%'"
-            for (table,) in copy.execute(query).fetchall():
-                copy.execute(f"INSERT INTO {table} ({table}) VALUES ('integrity-check')")  # noqa: S608
+        with _copy_of_index(Path(name)) as copy:
+            _command_full_text(copy, "integrity-check")
             (found,) = copy.execute("PRAGMA integrity_check(1)").fetchone()
     except UnicodeDecodeError:
         return "malformed database schema"
@@ -101,8 +155,6 @@ def find_damage(home: Path) -> str:
         if not is_damage(error):
             raise
         return str(error)
-    finally:
-        Path(name).unlink()
     return "" if found == "ok" else str(found)
 
 

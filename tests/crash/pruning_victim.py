@@ -8,6 +8,7 @@ from itertools import count
 import trio
 
 from mesh.core.writes import SetRegister
+from mesh.features.index.service import index_of
 from mesh.node.node import open_node
 from tests.mesh.node.pruned import prune
 
@@ -23,6 +24,7 @@ async def main(home, port, gone):
 
     has_written = trio.Event()
     async with open_node(home, listen=(), mdns=False) as node, trio.open_nursery() as nursery:
+        index_of(node)
         async with node.pruner.lock:
             nursery.start_soon(write)
             await has_written.wait()

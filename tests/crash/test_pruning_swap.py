@@ -26,6 +26,7 @@ from mesh.storage.attempt_logs import log_path
 from mesh.storage.side_readers import DatabaseInUse, side_reader
 from mesh.worknode.reading import register
 from mesh.worknode.text import id_text
+from tests.mesh.features.index.inspecting import check_index, contents
 from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, invited, offline, prune, running
 from tests.waiting import until
@@ -74,6 +75,7 @@ def reading(node):
 async def test_a_kill_leaves_the_old_or_the_new_home(tmp_path, point, is_keeper):
     async with pair(tmp_path) as (a, b, (task,)):
         await current_index(victim := a if is_keeper else b)
+    assert task in contents(victim.home.path)
     home, is_new = victim.home.path, point in {"pruning_renamed", "pruning_reopened"}
     (log := log_path(home, id_text(task), 1)).parent.mkdir(parents=True)
     log.write_text("output")
@@ -83,13 +85,15 @@ async def test_a_kill_leaves_the_old_or_the_new_home(tmp_path, point, is_keeper)
         async with running(a.home.path) as a:
             await prune(a, [task])
             written = await killed(point, home, a.listen_addresses[0][1], task)
-    assert not (is_new and list(home.glob("index.db*")))
+    assert not (is_new and task in contents(home))
     async with offline(home) as node:
         replica = node.replica
         assert replica.store.exists(task) != is_new
         assert [register(replica, replica.store.root, 0, f"n{it}") for it in written] == written
         assert node.pruner.store.check() == []
         await until(lambda: log.exists() != is_new and not list(home.glob("*.pruning*")))
+        await check_index(node)
+        assert (task in contents(home)) != is_new
     async with running(a.home.path) as a, running(b.home.path, a) as b:
         await agree(a, b)
         await prune(a, [task])

@@ -7,7 +7,8 @@ and can be deleted whenever the node is stopped.
 
 `items` extracts the row of an item, and `tables` stores it. `spent` stores the runs that budgets
 and rates count. `service` queues the items that change, and indexes them in the background or
-before a query. `checkpoint` determines what has changed while the index was closed. `subtrees` and
-`text` contain the queries. `tallies` keeps sums over the finished tasks of batches, and
-`usage_sums` the usage of large subtrees. `check` looks for damage.
+before a query. `checkpoint` determines what has changed while the index was closed, and `purge`
+takes out what is redacted or pruned. `subtrees` and `text` contain the queries. `tallies` keeps
+sums over the finished tasks of batches, and `usage_sums` the usage of large subtrees. `check` looks
+for damage.
 """

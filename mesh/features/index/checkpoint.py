@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
+from math import inf
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
@@ -17,6 +18,7 @@ from capability.ops import NS_CONFIG
 from crdt.cells import RegisterCell
 from crdt.codec import decode_trusted, encode_trusted
 from mesh.replica.replica import RULES_VERSION, Replica
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
 from mesh.replica.state.snapshot import FOLD_VERSION_TASKS_ONLY
 from mesh.worknode.kinds import KIND_PREFIX
@@ -24,6 +26,8 @@ from mesh.worknode.redaction import redactions
 
 #: Entries whose ids identify the log. Two logs that differ are very unlikely to end alike.
 _COMPARED_ENTRIES: Final = 64
+#: The pointers to the secrets that are hidden, in order.
+type Redactions = tuple[bytes, ...]
 
 
 class Checkpoint(NamedTuple):
@@ -40,32 +44,36 @@ class Checkpoint(NamedTuple):
     #: Items that were indexed with buffered writes, which can be dropped without a log entry.
     overlaid: tuple[WorknodeId, ...]
     #: The timestamp of each custom kind's definition.
-    kinds: tuple[tuple[str, int], ...]
+    kinds: tuple[tuple[str, int], ...] = ()
+    #: The redactions that all of the file reflects; None if it has to be purged.
+    redactions: Redactions | None = None
+    #: `spent` has the runs of all history that changed after this time.
+    covered_ms: float = inf
 
     @classmethod
-    def of(cls, replica: Replica, overlaid: Iterable[WorknodeId]) -> Checkpoint:
-        """Return an index checkpoint for *replica*'s current state. Cost: 1 ns per log entry."""
-        entry_store = replica.entry_store
-        last = replica.table.last
+    def of(cls, entry_store: EntryStore, overlaid: Iterable[WorknodeId]) -> Checkpoint:
+        """Return the position of a log. The index adds the rest. Cost: 1 ns per log entry."""
+        last = entry_store.table.last
         waiting = {n for operations in entry_store.fold.waiting.values() for n, _ in operations}
         return cls(
-            global_digest(replica),
+            global_digest(entry_store),
             last,
-            _log_digest(replica, last),
+            _log_digest(entry_store, last),
             bool(entry_store.unverified_n),
             tuple(waiting | entry_store.table.parked),
             tuple(overlaid),
-            kinds_of(replica),
         )
 
     @classmethod
     def decode(cls, data: bytes) -> Checkpoint:
         """Decode a stored index checkpoint. Raises CodecError or TypeError if it is damaged."""
         value: Any = decode_trusted(data)
-        return cls(*value)
+        *rest, covered_ms = value
+        checkpoint = cls(*rest)
+        return checkpoint if covered_ms is None else checkpoint._replace(covered_ms=int(covered_ms))
 
     def encode(self) -> bytes:
-        value: Any = tuple(self)
+        value: Any = *self[:-1], None if self.covered_ms == inf else self.covered_ms
         return encode_trusted(value)
 
     def can_resume(self, replica: Replica) -> bool:
@@ -73,15 +81,15 @@ class Checkpoint(NamedTuple):
         Whether the search index can resume from this checkpoint rather than be rebuilt.
 
         It can if *replica* has only appended to its log since, and no earlier entry has changed its
-        validity or been redacted.
+        validity.
         """
         # State from a peer that fails verification is replaced by a replay of the log.
         is_replaced = self.is_unverified and not replica.entry_store.saved_n
         return (
             not is_replaced
-            and self.basis == global_digest(replica)
+            and self.basis == global_digest(replica.entry_store)
             and self.last <= replica.table.last
-            and self.log_digest == _log_digest(replica, self.last)
+            and self.log_digest == _log_digest(replica.entry_store, self.last)
         )
 
     def changed(self, replica: Replica, last: int) -> Iterator[Iterable[WorknodeId]]:
@@ -96,17 +104,21 @@ class Checkpoint(NamedTuple):
                 yield touched_by(replica.entry_store.data_at(n))
 
 
-def global_digest(replica: Replica) -> bytes:
+def global_digest(entry_store: EntryStore) -> bytes:
     """
     Hash the state that affects every index row, so that a change triggers a rebuild.
 
-    It covers the versions of the replay and validation rules, whether the log is still being
-    downloaded, and the redacted secrets.
+    It covers the versions of the replay and validation rules, and whether the log is still being
+    downloaded.
     """
     # Until the log is complete, concurrent edits are not merged and approvals are undecided.
     # The snapshot formats since this one have changed no item, so an upgrade keeps the index.
-    versions = bytes((FOLD_VERSION_TASKS_ONLY, RULES_VERSION, replica.entry_store.is_behind))
-    return blake2b(b"".join((versions, *sorted(redactions(replica)))), digest_size=16).digest()
+    versions = bytes((FOLD_VERSION_TASKS_ONLY, RULES_VERSION, entry_store.is_behind))
+    return blake2b(versions, digest_size=16).digest()
+
+
+def redactions_of(replica: Replica) -> Redactions:
+    return tuple(sorted(redactions(replica)))
 
 
 def kinds_of(replica: Replica) -> tuple[tuple[str, int], ...]:
@@ -119,8 +131,8 @@ def kinds_of(replica: Replica) -> tuple[tuple[str, int], ...]:
     )
 
 
-def _log_digest(replica: Replica, last: int) -> bytes:
-    table = replica.table
+def _log_digest(entry_store: EntryStore, last: int) -> bytes:
+    table = entry_store.table
     digest = blake2b(digest_size=16)
     for n in range(max(1, last - _COMPARED_ENTRIES + 1), last + 1):
         digest.update(table.ids[n])

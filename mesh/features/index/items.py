@@ -40,7 +40,7 @@ from mesh.worknode.lifecycle.status import status_of as replayed_status
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, last_part, part_of
 from mesh.worknode.reading import FieldReader, read_fields
-from mesh.worknode.record import is_plain_output
+from mesh.worknode.record import CLAIMABLE, is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.routine import TASK, routine_kind
 from mesh.worknode.schema import Kind
@@ -279,6 +279,18 @@ class ItemReader:
         """Return the runs of a held task. Their actors and fates mean nothing."""
         runs = [self._run(0, task, run, Fate.PENDING) for run in self._handlers_runs(task)]
         return TaskRuns(parent, None, runs)
+
+    def runs_alone(self, node: WorknodeId) -> TaskRuns:
+        """Return `Item.task_runs` of any item, at a part of the cost. It is like `held_runs`."""
+        store = self._replica.store
+        record = store.worknodes.get(node)
+        parent = store.parent(node)
+        scope = parent_before_trash(store, node) if parent == TRASH else parent
+        if record is None or not record.steps or kind_of(store, node) not in CLAIMABLE:
+            return TaskRuns(scope, None, [])
+        part = part_of(store, node)
+        runs = [self._run(0, node, run, Fate.PENDING) for run in self._handlers_runs(node)]
+        return TaskRuns(scope, None if part is None else part.address, runs)
 
     def _handlers_runs(self, task: WorknodeId) -> list[Run]:
         """Return a task's runs, except those that have only passed on the result of a part."""

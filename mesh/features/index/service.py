@@ -7,9 +7,8 @@ queue is committed with the checkpoint, so a rebuild continues after a restart. 
 be written, the index is kept in memory instead.
 
 A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
-and rates move the items of their period from the history to the queue of changes (`covers`). A node
-that only works on tasks indexes the rest on demand. After a redaction or a pruning they need none,
-since the runs are carried over.
+and rates have only the runs of their period read from it (`covers`). A node that only works on
+tasks indexes the rest on demand. A redaction or a pruning causes no rebuild: see `purge`.
 
 A task changes several times before it ends. So a busy node *holds* an open routine task: it writes
 only the task's runs, and its row once the task has ended, the node is calm, or a query reads the
@@ -21,13 +20,13 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import accumulate, chain, islice
+from itertools import accumulate, batched, chain, islice
 from math import inf
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import trio
 
@@ -37,8 +36,13 @@ from crdt.hlc import milliseconds, pack
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
-from mesh.features.index import spent
-from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
+from mesh.features.index.checkpoint import (
+    Checkpoint,
+    Redactions,
+    global_digest,
+    kinds_of,
+    redactions_of,
+)
 from mesh.features.index.items import (
     ANY_NAME,
     Actor,
@@ -50,16 +54,32 @@ from mesh.features.index.items import (
     name_hash,
     tag,
 )
+from mesh.features.index.purge import Copy
 from mesh.features.index.spent import SpentChange, write_spent
 from mesh.features.index.tables import Facts, Previous, Tables, schema
+from mesh.node.crashpoints import reach
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations import provisional
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, query_slices
+from mesh.replica.pruning.differences import differences
+from mesh.replica.pruning.rewrite import Rewrite
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import is_ephemeral
-from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
+from mesh.storage.index_file import (
+    NAME,
+    PRUNED_NAME,
+    REDACTED_NAME,
+    IndexReset,
+    delete_copy,
+    delete_index,
+    is_damage,
+    open_index,
+)
+from mesh.worknode.gates import lineage
 from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.redaction import secrets_of
 from mesh.worknode.store import PROGRESS, Store
 from mesh.worknode.view import kind_of
 
@@ -97,15 +117,6 @@ _READS_ITEMS: Final = re.compile(r"\bitem\b")
 _Due = Sequence[tuple[int, WorknodeId]]
 
 
-class _Carried(NamedTuple):
-    """The runs of an index that is about to be replaced."""
-
-    table: bytes
-    #: The table has all runs after this time, except those of the *stale* items.
-    since_ms: float
-    stale: set[WorknodeId]
-
-
 class Index:
     """A node's SQLite search index, derived from its replica. The file is opened on first use."""
 
@@ -114,19 +125,25 @@ class Index:
         #: Held by a query that yields, so that no row changes while it reads.
         self.read_lock = trio.Lock()
         self._cover_lock = trio.Lock()
+        self._purge_lock = trio.Lock()
         self._home: Path | None = node.home.path
         self._tables: Tables | None = None
         self._store: Store | None = None
         self._changed: set[WorknodeId] = set()
         self._overlaid: set[WorknodeId] = set()
         self._basis = b""
-        self._was_behind = False
+        #: The redactions that all of the file reflects; None if there is no such set.
+        self._redactions: Redactions | None = None
+        #: The files that are to replace this one, by name.
+        self._copies: dict[str, Copy] = {}
         self._kinds: tuple[tuple[str, int], ...] = ()
         #: Fills the queue after opening. No checkpoint is written until it is exhausted.
         #: Each step yields the number of items or entries that it has read.
         self._opening: Iterator[int] | None = None
-        #: History that changed after this time is among the changes, once `_opening` is exhausted.
+        #: `spent` has the runs of the history that changed after this time.
         self._covered_ms: float = inf
+        #: The same, once `_opening` is exhausted.
+        self._wanted_ms: float = inf
         #: Whether `covers` has left work to `complete_cover`.
         self.is_cover_pending = False
         #: Whether the background service indexes the history of a rebuild.
@@ -148,6 +165,8 @@ class Index:
         self.is_followed = False
         node.services.on_close(self.close)
         node.replica.store.finder = self
+        node.pruner.index = self
+        self._forget(REDACTED_NAME)
 
     # -- reading --------------------------------------------------------------------------------
 
@@ -292,9 +311,9 @@ class Index:
         """
         with self._guarded():
             self._attach()
-            if since_ms < self._covered_ms:
-                self._covered_ms = since_ms
-                self._opening = chain(self._opening or (), self._promote_history(since_ms))
+            if max(-1, since_ms) < self._wanted_ms:
+                self._wanted_ms = max(-1, since_ms)
+                self._opening = chain(self._opening or (), self._count_history(max(-1, since_ms)))
             elif may_lag and self.may_lag and self._opening is None and not self.is_cover_pending:
                 return True
             # A search asks for each of its tasks, so only the first attempt may cost anything.
@@ -326,25 +345,42 @@ class Index:
         await _acquire_with_progress(self._cover_lock)
         try:
             while self.is_cover_pending:
-                wanted = self.generation, self._covered_ms
-                await _refresh(self.node, history=False, held=False)
+                wanted = self.generation, self._wanted_ms
+                await _retried(self._index_changes)
                 # Meanwhile, another budget may have asked for a longer period.
-                self.is_cover_pending = wanted != (self.generation, self._covered_ms)
+                self.is_cover_pending = wanted != (self.generation, self._wanted_ms)
         finally:
             self._cover_lock.release()
 
-    def _promote_history(self, since_ms: int) -> Iterator[int]:
-        """Move the history that may have changed after *since_ms* among the changes."""
-        if not self.has_history:
-            return
-        records = self.node.replica.store.worknodes
-        evicted = records.finished.changed_since(pack(max(0, since_ms), 0))
-        recent = chain(evicted, records.resident())
-        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0"
-        while nodes := list(islice(recent, _QUEUED_AT_ONCE)):
-            lacking = [node for node in nodes if self.rows(query, node)]
-            self._open_tables().enqueue(lacking)
-            yield len(nodes)
+    async def _index_changes(self) -> None:
+        slices = query_slices(self.node)
+        progress = _Progress(self)
+        for _ in range(_ROUNDS_MAX):
+            last_seq = await self._enqueue_changes(slices, progress)
+            await self._drain(slices, progress, 0, last_seq, may_hold=self.is_followed)
+            if len(self._changed) <= _STEP:
+                return
+
+    def _count_history(self, since_ms: int) -> Iterator[int]:
+        """Write the runs of the history that may have changed after *since_ms*, but no rows."""
+        if self.has_history:
+            records = self.node.replica.store.worknodes
+            evicted = records.finished.changed_since(pack(max(0, since_ms), 0))
+            for nodes in batched(chain(records.resident(), evicted), _STEP, strict=False):
+                self._write_runs_alone(self._open_tables().among_history(nodes))
+                yield len(nodes) * BLOCKING_QUEUED_MAX // BLOCKING_ITEMS_MAX
+        self._covered_ms = min(self._covered_ms, since_ms)
+
+    def _write_runs_alone(self, nodes: Sequence[WorknodeId]) -> None:
+        tables = self._open_tables()
+        reader = ItemReader(self.node.replica)
+        tasks = {node: runs for node in nodes if (runs := reader.runs_alone(node)).runs}
+        tables.begin()
+        self._write_runs(tasks)
+        # Only an item that has a row is seen to move, and takes these runs along.
+        scopes = {runs.scope for runs in tasks.values() if runs.scope is not None}
+        above = {it for scope in scopes for it in lineage(self.node.replica.store, scope)}
+        self._write(tables.among_history(above))
 
     async def refresh(
         self,
@@ -422,6 +458,8 @@ class Index:
 
     def _enqueue_changed(self) -> None:
         self._open_tables().enqueue(self._changed)
+        for copy in self._copies.values():
+            copy.missed |= self._changed
         self._changed.clear()
 
     def _requeue(self, condition: str, *values: object) -> None:
@@ -512,6 +550,7 @@ class Index:
         replica = self.node.replica
         store = replica.store
         tables = self._open_tables()
+        self._note_redactions()
         reader = ItemReader(replica)
         items = {
             node: reader.read(node)
@@ -559,72 +598,174 @@ class Index:
         if tables.database.in_transaction and self._opening is None and is_durable:
             replica.store.tree  # noqa: B018 - reading it applies queued moves
             self._enqueue_changed()
-            checkpoint = Checkpoint.of(replica, self._overlaid)
-            data = checkpoint._replace(basis=self._basis, kinds=self._kinds).encode()
-            tables.database.execute("REPLACE INTO checkpoint VALUES (1, ?)", (data,))
-            tables.database.execute("COMMIT")
+            tables.save(self._checkpoint(replica.entry_store).encode())
+
+    def _checkpoint(self, entry_store: EntryStore) -> Checkpoint:
+        return Checkpoint.of(entry_store, self._overlaid)._replace(
+            basis=self._basis,
+            kinds=self._kinds,
+            redactions=self._redactions,
+            covered_ms=self._covered_ms if self.has_history else -1,
+        )
+
+    # -- redactions and prunings ----------------------------------------------------------------
+
+    @property
+    def needs_purge(self) -> bool:
+        """Whether the open file may have a redacted text, or hide one that no longer is."""
+        return self._tables is not None and self._redactions != redactions_of(self.node.replica)
+
+    def _note_redactions(self) -> None:
+        """Before a write, note that no earlier set of redactions will hold for all rows again."""
+        redactions = redactions_of(self.node.replica)
+        if self._redactions != redactions:
+            self._redactions = None
+        for copy in self._copies.values():
+            if copy.redactions != redactions:
+                copy.redactions = None
+
+    async def purge(self) -> None:
+        """Take newly redacted secrets out of the file, if there is one. Cost: copies the file."""
+        while self.exists:
+            await (self.node.settled() if self.is_open else self.node.durable())
+            with suppress(IndexReset), self._guarded():
+                self._attach()
+            if not self.needs_purge:
+                return
+            await _acquire_with_progress(self._purge_lock)
+            try:
+                with suppress(IndexReset):
+                    await self._replace_redacted()
+            finally:
+                self._forget(REDACTED_NAME)
+                self._purge_lock.release()
+
+    async def _replace_redacted(self) -> None:
+        if not self.needs_purge:
+            return
+        if (copy := await self._begin_copy(REDACTED_NAME)) is None:
+            self._discard()
+            return
+        reach("redaction_begun")
+        copy.redactions = redactions_of(self.node.replica)
+        await self._write_copy(copy, partial(copy.write_redacted, secrets_of(self.node.replica)))
+        reach("redaction_copied")
+        async with self.read_lock:
+            await self.node.durable()
+            if self._finish_copy(REDACTED_NAME, self.node.replica.entry_store):
+                with self._guarded():
+                    delete_index(copy.path.parent)
+                    copy.path.replace(copy.path.with_name(NAME))
+                    reach("redaction_renamed")
+                    self._open()
+
+    async def begin_pruned(self, rewrite: Rewrite) -> None:
+        """Write the file that the index is to have after a pruning; see `PrunableIndex`."""
+        if PRUNED_NAME in self._copies or not self.exists or rewrite.old.is_behind:
+            return
+        with suppress(IndexReset):
+            found = await self.node.pruner.work(differences(rewrite))
+            # An outdated row could have an erased text that its item has lost before.
+            await self.refresh(query_slices(self.node), history=False, rounds=1)
+            if (copy := await self._begin_copy(PRUNED_NAME)) is not None:
+                await self._write_copy(copy, partial(copy.write_pruned, found))
+
+    def finish_pruned(self, rewrite: Rewrite) -> bool:
+        is_complete = False
+        with suppress(IndexReset):
+            is_complete = self._finish_copy(PRUNED_NAME, rewrite.new)
+        self._copies.clear()
+        return is_complete
+
+    def forget_pruned(self) -> None:
+        self._forget(PRUNED_NAME)
+
+    async def _begin_copy(self, name: str) -> Copy | None:
+        """Commit, and note the changes from here on. Return None if no file can be kept."""
+        if self._home is None or self.node.replica.entry_store.is_behind:
+            return None
+        while True:
+            await self._enqueue_changes(query_slices(self.node), _Progress(self))
+            await self.node.durable()
+            if self.is_open and self._opening is None:
+                break
+        with self._guarded():
+            self._open_tables().begin()
+            self._commit()
+        assert not self._open_tables().database.in_transaction
+        path = self.node.home.path / name
+        copy = Copy(path, self._covered_ms if self.has_history else -1, self._redactions)
+        self._copies[name] = copy
+        return copy
+
+    async def _write_copy(self, copy: Copy, write: Callable[[], None]) -> None:
+        try:
+            await trio.to_thread.run_sync(write)
+        except (sqlite3.Error, OSError) as error:
+            # The disk may lack the room for a copy only, so the index stays on disk.
+            if self._copies.get(copy.path.name) is copy:
+                self.rebuild(f"cannot copy it: {error}")
+
+    def _finish_copy(self, name: str, entry_store: EntryStore) -> bool:
+        """Complete a copy for the log of *entry_store*, and close the index. False if outdated."""
+        if name not in self._copies or not self.is_open:
+            return False
+        with self._guarded():
+            self.node.replica.store.tree  # noqa: B018 - reading it applies queued moves
+            self._changed |= self._overlaid
+            self._enqueue_changed()
+            self._copies.pop(name).finish(self._checkpoint(entry_store))
+            self._disconnect()
+        return True
+
+    def _forget(self, name: str) -> None:
+        self._copies.pop(name, None)
+        with suppress(OSError):  # The next copy, or the next start, tries again.
+            delete_copy(self.node.home.path / name)
 
     # -- opening and closing --------------------------------------------------------------------
 
     def _is_outdated(self) -> bool:
         replica = self.node.replica
-        return self._store is not replica.store or self._basis != global_digest(replica)
+        return self._store is not replica.store or self._basis != global_digest(replica.entry_store)
 
     def _attach(self) -> None:
         """
         Open the search index, or reopen it if it no longer reflects the node's data.
 
-        That happens when the node reloads its state, finishes downloading the log, or a leaked
-        secret is hidden (redacted).
+        That happens when the node reloads its state, follows a pruning, or finishes downloading the
+        log.
         """
-        if self.is_open:
-            return
-        carried = self._runs_to_carry()
+        if not self.is_open:
+            self._copies.clear()
+            self._open()
+
+    def _open(self) -> None:
         self._disconnect()
         replica = self.node.replica
         self._store = replica.store
         if not replica.store.feeds(self._changed):
             self._changed = replica.store.follow_across_prunings()
             replica.store.finder = self
-        self._basis = global_digest(replica)
-        self._was_behind = replica.entry_store.is_behind
+        self._basis = global_digest(replica.entry_store)
         self._checked_n = 0
         self._covered_seq = -1
         self._overlaid.clear()
         self.generation += 1
         self._tables = Tables(open_index(self._home, schema()))
         stored = self.rows("SELECT data FROM checkpoint")
-        with suppress(CodecError, LookupError, TypeError):  # It is missing or damaged.
+        with suppress(CodecError, LookupError, TypeError, ValueError):  # It is missing or damaged.
             if (checkpoint := Checkpoint.decode(stored[0][0])).can_resume(replica):
                 self._kinds, self._opening = checkpoint.kinds, self._catch_up(checkpoint)
-                [(self._covered_ms,)] = self.rows("SELECT since_ms FROM carried") or [(inf,)]
+                self._redactions = checkpoint.redactions
+                self._covered_ms = self._wanted_ms = checkpoint.covered_ms
                 return
         if stored:
             self._discard()
             self._tables = Tables(open_index(self._home, schema()))
         self._kinds, self._opening = kinds_of(replica), self._enqueue_all()
-        self._covered_ms = inf
-        if carried is not None:
-            self._covered_ms = carried.since_ms
-            self._opening = chain(self._restore_runs(carried), self._opening)
-
-    def _runs_to_carry(self) -> _Carried | None:
-        """Return the runs of the open index, if only a redaction or a pruning has outdated it."""
-        replica = self.node.replica
-        has_followed = replica.store.feeds(self._changed)
-        is_behind = self._was_behind or replica.entry_store.is_behind
-        if self._tables is None or self._opening is not None or is_behind or not has_followed:
-            return None
-        due = (node for (node,) in self.rows("SELECT id FROM due WHERE seq > 0"))
-        since_ms = self._covered_ms if self.has_history else -inf
-        return _Carried(spent.copy_of(self._tables.database), since_ms, {*due, *self._overlaid})
-
-    def _restore_runs(self, carried: _Carried) -> Iterator[int]:
-        tables = self._open_tables()
-        tables.begin()
-        tables.enqueue(sorted(carried.stale))
-        tables.database.execute("INSERT INTO carried VALUES (?)", (carried.since_ms,))
-        yield from spent.restore(tables.database, carried.table, self.node.replica.store.exists)
+        self._redactions = redactions_of(replica)
+        self._covered_ms = self._wanted_ms = inf
 
     def _catch_up(self, checkpoint: Checkpoint) -> Iterator[int]:
         replica = self.node.replica
@@ -635,6 +776,7 @@ class Index:
                 tables.enqueue(nodes)
                 yield 1
         except NotHereYet:
+            self._covered_ms = self._wanted_ms = inf
             yield from self._enqueue_all()
         if last > checkpoint.last or checkpoint.waiting:
             # A move can undo the move of another Worknode.
@@ -689,6 +831,7 @@ class Index:
         return IndexReset(f"the search index failed and will be rebuilt: {error}", hint="try again")
 
     def _discard(self) -> None:
+        self._copies.clear()
         self._disconnect()
         try:
             if self._home is not None:
@@ -738,12 +881,6 @@ class Index:
         """Whether the search index has been created, in this run of the node or an earlier one."""
         return self._tables is not None or (self.node.home.path / NAME).exists()
 
-    def purge(self) -> None:
-        """Delete the index file if it is outdated, so that it keeps no newly redacted secret."""
-        if self.exists:
-            with suppress(IndexReset), self._guarded():
-                self._attach()
-
     def rebuild(self, damage: str) -> None:
         """Discard a file that was found damaged. The next refresh builds a new one."""
         self._failed(sqlite3.DatabaseError(damage))
@@ -751,7 +888,8 @@ class Index:
     def close(self) -> None:
         """Commit and close the search index. Called when the node shuts down."""
         self.node.replica.store.finder = None
-        if self._tables is not None and self._basis != global_digest(self.node.replica):
+        self.node.pruner.index = None
+        if self.needs_purge:
             self._discard()
         with suppress(MeshError), self._guarded():
             self._commit()
@@ -845,7 +983,7 @@ async def lagging_index(node: Node, *, history: bool = True) -> Index | None:
     index.wants_history |= history
     if not index.may_lag:
         return await ready_index(node, held=False)
-    return index if index.is_open else None
+    return index if index.is_open and not index.needs_purge else None
 
 
 async def index_for(context: Context) -> Index | None:
@@ -857,14 +995,28 @@ async def index_for(context: Context) -> Index | None:
 
 
 async def _refresh(node: Node, *, history: bool = True, held: bool, if_short: bool = False) -> bool:
-    refresh = partial(
-        index_of(node).refresh, query_slices(node), history=history, held=held, if_short=if_short
-    )
-    # The index may reset twice: for a damaged file, and then if the new file is unwritable.
-    for _ in range(2):
+    index = index_of(node)
+
+    async def refresh() -> bool:
+        slices = query_slices(node)
+        while True:
+            await index.purge()
+            is_current = await index.refresh(
+                slices, history=history, held=held, if_short=if_short, rounds=_ROUNDS_MAX
+            )
+            if not index.needs_purge:
+                return is_current
+
+    return await _retried(refresh)
+
+
+async def _retried[Result](work: Callable[[], Awaitable[Result]]) -> Result:
+    # The index may reset for a pruning, for the redactions that this has erased, for a damaged
+    # file, and then if the new file is unwritable.
+    for _ in range(4):
         with suppress(IndexReset):
-            return await refresh(rounds=_ROUNDS_MAX)
-    return await refresh(rounds=_ROUNDS_MAX)
+            return await work()
+    return await work()
 
 
 async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
@@ -885,9 +1037,8 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
         if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
             index.wants_history = True
         with suppress(IndexReset):
-            if node.replica.entry_store.is_behind:
-                index.purge()
-            elif index.exists or not only_if_used:
+            await index.purge()
+            if not node.replica.entry_store.is_behind and (index.exists or not only_if_used):
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
                 # Index the changes first, since they keep coming. The history can wait.
                 patient = slices(patience_s=PATIENCE_S)

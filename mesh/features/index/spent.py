@@ -2,16 +2,14 @@
 The table `spent`: the runs that count against budgets and rates.
 
 It shares the index's file and checkpoint, but needs no row of `item`. So budgets are exact also for
-the open tasks that the index holds. When a redaction or a pruning replaces the file, the table is
-carried over, so that no claim waits for the rebuild.
+the open tasks that the index holds. A rebuild fills it first, so that no claim waits for the rows.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
@@ -33,10 +31,8 @@ TABLE: Final = """
         is_agent INTEGER,
         PRIMARY KEY (at_ms, task, number)
     ) WITHOUT ROWID;
-    CREATE INDEX spent_task ON spent (task, number);
-    CREATE TABLE carried (since_ms INTEGER)  -- later runs are here, even those of queued history
+    CREATE INDEX spent_task ON spent (task, number)
 """
-_RESTORED_AT_ONCE: Final = 512
 
 
 class Spent(NamedTuple):
@@ -117,23 +113,3 @@ def _row(task: WorknodeId, number: int, runs: TaskRuns, run: RunFacts) -> Spent:
 def parameters(values: Collection[object]) -> str:
     """Return the placeholders for *values* in an SQL statement."""
     return ",".join("?" * len(values))
-
-
-def copy_of(database: sqlite3.Connection) -> bytes:
-    """Return the table as a database of its own. It has ids and numbers, but nobody's text."""
-    database.execute("ATTACH ':memory:' AS copy")
-    database.execute("CREATE TABLE copy.spent AS SELECT * FROM main.spent")
-    return database.serialize(name="copy")
-
-
-def restore(
-    database: sqlite3.Connection, copy: bytes, is_kept: Callable[[WorknodeId], bool]
-) -> Iterator[int]:
-    """Fill an empty table with the rows of the kept tasks in a *copy*. Yield after each few."""
-    insert = f"INSERT INTO spent VALUES ({parameters(Spent._fields)})"
-    with closing(sqlite3.connect(":memory:", check_same_thread=False)) as source:
-        source.deserialize(copy)
-        cursor = source.execute("SELECT * FROM spent")
-        while rows := cursor.fetchmany(_RESTORED_AT_ONCE):
-            database.executemany(insert, [row for row in rows if is_kept(row[1])])
-            yield len(rows)

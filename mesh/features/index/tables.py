@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import weakref
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 from itertools import filterfalse
 from typing import Any, Final, NamedTuple
@@ -129,6 +129,15 @@ class Facts(NamedTuple):
                 f"a row of the search index cannot be decoded: {error}"
             ) from error
 
+    @staticmethod
+    def without_texts(data: bytes) -> bytes:
+        """Return the blob *data* without the status, and without the runs' programs and models."""
+        facts = Facts.decode(data)
+        runs = (run._replace(program=None, model=None) for run in facts.runs)
+        value: Any = decode_trusted(data)
+        blanked: Any = None, value[1], tuple((*it[:-1], tuple(it.used)) for it in runs), *value[3:]
+        return encode_valid(blanked)
+
 
 class Previous(NamedTuple):
     """Selected columns of an item's index row as they were before the item was reindexed."""
@@ -169,6 +178,12 @@ class Tables:
         if not self.database.in_transaction:
             self.database.execute("BEGIN")
 
+    def save(self, checkpoint: bytes) -> None:
+        """Commit, with an encoded *checkpoint*."""
+        self.begin()
+        self.database.execute("REPLACE INTO checkpoint VALUES (1, ?)", (checkpoint,))
+        self.database.execute("COMMIT")
+
     def enqueue(self, nodes: Iterable[WorknodeId]) -> None:
         """Queue the items with the ids *nodes* for indexing."""
         rows = list(enumerate(nodes, self.last_seq + 1))
@@ -193,6 +208,11 @@ class Tables:
         """
         self.begin()
         self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
+
+    def among_history(self, nodes: Collection[WorknodeId]) -> list[WorknodeId]:
+        """Return those of a few *nodes* that are queued as history."""
+        query = f"SELECT id FROM due WHERE +seq < 0 AND id IN ({parameters(nodes)})"
+        return [node for (node,) in self.database.execute(query, tuple(nodes))]
 
     def hold(self, parents: Mapping[WorknodeId, WorknodeId]) -> None:
         """Hold these tasks, except those whose present rows can be seen in `unheld`."""

@@ -157,7 +157,7 @@ async def knowledge_index(node: Node) -> MemoryIndex:
     )
     changes.feed.changed.clear()
     count = changes.count
-    if not index.is_open or changes.indexed != (index.generation, count):
+    if not index.is_open or index.needs_purge or changes.indexed != (index.generation, count):
         await current_index(node, history=False)
         changes.indexed = index.generation, count
     return MemoryIndex(index)

@@ -60,7 +60,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
         writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))
     if writes:
         await context.submit(writes)
-        index_of(context.node).purge()
+        await index_of(context.node).purge()
     return {
         **context.views().brief(item),
         "redacted": not args["undo"],

@@ -11,7 +11,8 @@ member builds a new database from that manifest and its own later entries.
 - The manifest: `compose` derives it. `blanking` removes operations from the entries that stay, and
   `erasing` removes redacted text. `sightings` records which gates each author had seen.
 - Following a pruning: `exchange` gets the order and missing entries from a peer, and `rewrite`
-  builds the database. `safeguards` refuses a database that would lose work.
+  builds the database. `safeguards` refuses a database that would lose work. `differences`
+  tells the search index which of its rows to drop.
 - Late writes: the pruned items that they name get stubs (`mesh.replica.write.stubs`). `set_aside`
   does the same for the entries that a repair will write again.
 

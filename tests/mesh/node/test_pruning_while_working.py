@@ -82,14 +82,10 @@ async def test_a_read_that_spans_the_swap_is_repeated(tmp_path, monkeypatch):
             old.touching(done[0])
 
 
-async def test_the_index_is_deleted_and_rebuilt(tmp_path):
+async def test_the_index_loses_the_pruned_rows(tmp_path):
     async with serving(founded(tmp_path / "a")) as node:
         gone, _ = await add_tasks(node, 2, done=True)
         assert len(await node.ask("search", text="title")) == 2
-        # The index service may begin a new file before the pruning returns.
-        files = []
-        node.pruner.after_swap.append(lambda: files.append([*node.home.path.glob("index.db*")]))
         await prune(node, [gone])
-        assert files == [[]]
         assert node.replica.store.finder is index_of(node)
         assert len(await node.ask("search", text="title")) == 1

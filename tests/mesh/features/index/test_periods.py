@@ -9,11 +9,13 @@ import trio
 from attrs import evolve
 
 from mesh.features.index import service
+from mesh.features.index.items import ItemReader
 from mesh.features.policy.spending import spending_on
 from mesh.features.runs.metering import keep_metering
 from mesh.node import clock
 from mesh.operations import provisional
 from mesh.worknode.text import id_bytes
+from tests.mesh.features.index.inspecting import check_index
 from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
@@ -73,7 +75,42 @@ async def test_a_claim_waits_for_the_period_alone(rebuilding, is_rate, room, wai
     async with rebuilding(**limit) as (anna, old, _):
         assert bool(await anna.do("ready", "agent", claim=True, waits=waits)) == bool(room)
         assert (await anna.do("backlog"))["claimed"] == bool(room)
-        assert not is_indexed(anna, old)
+        index = service.index_of(anna.node)
+        assert not index.rows("SELECT 1 FROM spent WHERE task = ?", id_bytes(old))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_new_member_claims_after_reading_runs_and_indexing_no_task(
+    tmp_path, monkeypatch, restarts
+):
+    monkeypatch.setattr(service, "BLOCKING_ITEMS_MAX", RECENT - 1)
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.new("Jobs", kind="project")
+        await anna.do("budget_set", node="/Jobs", runs=99)
+        finished = await run_tasks(anna, RECENT)
+        await anna.new("next", under="/Jobs")
+        ben = await mesh.join("ben")
+        await mesh.agree(anna, ben)
+        service.index_of(ben.node).rebuild("a test")
+        assert await ben.do("ready", "agent", claim=True)
+        if restarts:
+            await mesh.close("ben")
+            ben = await mesh.open("ben")
+            monkeypatch.setattr(ItemReader, "runs_alone", None)
+        assert (await ben.do("budget_show", node="/Jobs"))[0]["used"]["runs"] == RECENT + 1
+        assert not any(is_indexed(ben, task) for task in finished)
+        await check_index(ben.node)
+
+
+async def test_runs_move_with_a_task_whose_row_a_rebuild_has_not_reached(rebuilding):
+    async with rebuilding(runs=99) as (anna, _, _):
+        goal = await anna.new("goal")
+        await anna.do("claim", "agent", node=await anna.new("running", under=goal))
+        service.index_of(anna.node).rebuild("a test")
+        before = (await anna.do("budget_show", node="/Jobs"))[0]["used"]["runs"]
+        await anna.do("move", node=goal, under="/Jobs")
+        assert (await anna.do("budget_show", node="/Jobs"))[0]["used"]["runs"] == before + 1
 
 
 async def test_a_worker_does_not_take_the_wait_for_an_empty_queue(rebuilding):
@@ -134,4 +171,4 @@ async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(rebuilding
         assert not index.covers(clock.wall_ms() - 86_400_000)
         monkeypatch.setattr(service.Index, "_drain", drain_and_ask_for_more)
         await index.complete_cover()
-        assert is_indexed(anna, old)
+        assert index.rows("SELECT 1 FROM spent WHERE task = ?", id_bytes(old))

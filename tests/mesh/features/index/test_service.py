@@ -14,26 +14,12 @@ import trio
 from capability.ids import WorknodeId
 from mesh.core.progress import report_progress_to
 from mesh.features.index import service
-from mesh.features.index.items import Item, ItemReader
 from mesh.storage.index_file import NAME
 from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.full
-
-
-@pytest.fixture
-def reads(monkeypatch: pytest.MonkeyPatch) -> list[WorknodeId]:
-    """The Worknodes that are indexed, in order."""
-    nodes, read = list[WorknodeId](), ItemReader.read
-
-    def recorded(reader: ItemReader, node: WorknodeId) -> Item:
-        nodes.append(node)
-        return read(reader, node)
-
-    monkeypatch.setattr(ItemReader, "read", recorded)
-    return nodes
 
 
 async def test_a_query_waits_for_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):
