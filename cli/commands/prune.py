@@ -43,7 +43,7 @@ def prune(app: App, operation: Operation, args: dict[str, Any]) -> int:
     elif args.get("dry_run"):
         app.done(data, pruning.preview(data))
     else:
-        if not args.get("yes") and (data["is_needed"] or args.get("daily")):
+        if not args.get("yes") and (data["is_needed"] or args.get("daily") or args.get("later")):
             _ask(app, data, is_daily=bool(args.get("daily")))
             shown = {"before_ms": data["before_ms"], "node": data["subtree"], "yes": True}
             began_s = time.monotonic()

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 from capability.ids import NodeKey, WorknodeId
-from mesh.features.pruning import held_back
+from mesh.features.pruning import erasures, held_back
 from mesh.features.pruning.plan import Plan, composed_with_notes, plan
 from mesh.features.pruning.readiness import require_no_offer, require_ready
 from mesh.node.node import Node
 from mesh.replica.pruning.policy import empty_choice
 
 
-async def prune(node: Node, before_ms: int, subtree: WorknodeId | None = None) -> tuple[Plan, bool]:
+async def prune(
+    node: Node, before_ms: int | None, subtree: WorknodeId | None = None
+) -> tuple[Plan, bool]:
     """Prune unless that would achieve nothing. Return the plan, and whether it was carried out."""
     await require_ready(node)
     async with node.pruner.lock:
         planned = await node.pruner.work(plan(node, before_ms, subtree))
-        if subtree is None:
+        if subtree is None and before_ms is not None:
             held_back.remember(node, planned.selection.held_back)
         if planned.is_empty and not needs_new_order(node):
             return planned, False
         require_no_offer(node)
         await node.pruner.issue(planned.composed)
+        await node.settled()
+        erasures.forget_ended(node)
     return planned, True
 
 

@@ -14,7 +14,7 @@ from crdt.hlc import milliseconds
 from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
-from mesh.features.pruning import members
+from mesh.features.pruning import erasures, members
 from mesh.features.pruning.phases import Phases
 from mesh.features.pruning.spent_tenants import spent_tenants
 from mesh.features.reporting.incidents import needs_person
@@ -23,7 +23,7 @@ from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
-from mesh.replica.pruning.policy import Selection, select
+from mesh.replica.pruning.policy import Named, Selection, select
 from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.declared import has_succeeded_hook
@@ -50,15 +50,28 @@ class Plan:
         return not (composed.choice.items or composed.erased or composed.manifest.departed)
 
 
-def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[None, None, Plan]:
-    """Work out a pruning, in steps for `Pruner.work`. It changes nothing."""
-    if subtree is None:
+def plan(
+    node: Node, before_ms: int | None, subtree: WorknodeId | None
+) -> Generator[None, None, Plan]:
+    """
+    Work out a pruning, in steps for `Pruner.work`. It changes nothing.
+
+    It removes *subtree*, or else the work that ended before *before_ms*, if that is given. Every
+    pruning also takes the erasures that wait.
+    """
+    named = Named(erasures.due(node), node.now().wall_ms + 1)
+    if before_ms is None:
+        selection = yield from select(node.replica, None, named=named)
+    elif subtree is None:
         awaiting = {*node.astray.find(), *changed_checks.unanswered(node.replica)}
         objection = partial(_objection, node, awaiting, Phases(node.replica))
         absent = members.absent(node)
-        selection = yield from select(node.replica, before_ms, objection=objection, absent=absent)
+        selection = yield from select(
+            node.replica, before_ms, named=named, objection=objection, absent=absent
+        )
     else:
-        selection = yield from select(node.replica, before_ms, subtree=subtree)
+        named = Named({subtree, *named.items}, before_ms)
+        selection = yield from select(node.replica, None, named=named)
     choice = evolve(selection.choice, secrets=tuple(secrets_of(node.replica)))
     return Plan(selection, (yield from composed_with_notes(node, choice)))
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, TypedDict
 
 from mesh.features.agents.principals import member_refs
-from mesh.features.pruning import held_back, keeper, keeper_file, members
+from mesh.features.pruning import erasures, held_back, keeper, keeper_file, members
 from mesh.features.pruning.service import LastFailure
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -27,11 +27,12 @@ class PruningProblem(TypedDict):
 
 
 class PruningStatus(TypedDict):
-    """The last pruning. Only the keeper knows `daily_s`."""
+    """The last pruning. Only the keeper knows `daily_s`, and how many `erasures` wait."""
 
     generation: int
     at: str | None
     daily_s: int | None
+    erasures: int
     holders: list[MemberRef]
     problems: list[PruningProblem]
 
@@ -42,12 +43,14 @@ def pruning_status(context: Context) -> PruningStatus | None:
     own = node.prunings.own
     daily_s = keeper_file.load(node).daily_s
     found = list(problems(node))
-    if own is None and daily_s is None and not found:
+    waiting = erasures.waiting(node)
+    if own is None and daily_s is None and not found and not waiting:
         return None
     return {
         "generation": own.generation if own else 0,
         "at": iso(own.at_ms) if own else None,
         "daily_s": daily_s,
+        "erasures": len(waiting),
         "holders": member_refs(context, members.holders(node)),
         "problems": found,
     }

@@ -63,14 +63,14 @@ class Expiry:
     Attributes:
         choice: The floors and the horizon.
         before_ms: An item that has changed since stays.
-        subtree: An archived item that a person has named. Nothing outside it goes.
+        is_named: Whether these are the rules below an archived item that a person has named.
         late: The items with earlier changes that arrived since *before_ms*.
     """
 
     replica: Replica
     choice: Choice
     before_ms: int
-    subtree: WorknodeId | None = None
+    is_named: bool = False
     late: AbstractSet[WorknodeId] = frozenset()
 
     def stays(self, item: WorknodeId) -> Stays | None:
@@ -88,7 +88,7 @@ class Expiry:
             return Stays.OPEN
         if TRASH in above:
             return self._archived(item, kind, top=[item, *above][-2])
-        if self.subtree is not None:
+        if self.is_named:
             # It was restored meanwhile.
             return Stays.RECENT
         if kind in CLAIMABLE:
@@ -104,7 +104,7 @@ class Expiry:
         store = self.replica.store
         if self._is_recent(top):
             return Stays.RECENT
-        if self.subtree is not None:
+        if self.is_named:
             return None
         if any(isinstance(it, stops.Paused | stops.Braked) for it in stops.standing(store, item)):
             return Stays.NEEDS_PERSON

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
+from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple
 
 from attrs import evolve
@@ -23,10 +24,11 @@ from mesh.worknode.delivery import LAND
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.markers import OF_RESTART, marker_kind
-from mesh.worknode.names import is_archived
+from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.node_profile import folder_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, CONTAINERS
+from mesh.worknode.store import Store
 from mesh.worknode.task import row_of
 from mesh.worknode.text import to_json
 from mesh.worknode.view import kind_of
@@ -60,11 +62,26 @@ class Selection:
     held_back: list[HeldBack]
 
 
+class Named(NamedTuple):
+    """Archived items that a person has named, and whose subtrees go whatever their age."""
+
+    items: AbstractSet[WorknodeId] = frozenset()
+    #: An item that has changed or arrived since stays.
+    before_ms: int = 0
+
+    def covers(self, store: Store, item: WorknodeId) -> bool:
+        """Whether *item* is in one of the subtrees."""
+        return bool(self.items) and not self.items.isdisjoint((item, *ancestors_of(store, item)))
+
+
+_NOTHING_NAMED: Final = Named()
+
+
 def select(
     replica: Replica,
-    before_ms: int,
+    horizon_ms: int | None,
     *,
-    subtree: WorknodeId | None = None,
+    named: Named = _NOTHING_NAMED,
     objection: Callable[[WorknodeId], Stays | None] = lambda _: None,
     absent: Iterable[NodeKey] = (),
 ) -> Generator[None, None, Selection]:
@@ -73,37 +90,40 @@ def select(
 
     Args:
         replica: The keeper's. It may change between steps, but must have nothing uncommitted.
-        before_ms: An item that has changed or arrived since stays. Without *subtree*, it is the
-            horizon.
-        subtree: An archived item. Nothing outside it goes, and the horizon stays.
-        objection: Says why an expired item stays all the same.
+        horizon_ms: An item that has changed or arrived since stays. If it is None, only what is
+            *named* goes, and the horizon stays.
+        named: What goes besides.
+        objection: Says why an expired item that is not named stays all the same.
         absent: The members that may be working without knowing of the latest entries.
     """
     store = replica.store
     choice = empty_choice(replica)
-    if subtree is None:
-        choice = evolve(choice, horizon_ms=before_ms)
-    late = yield from replica.arrivals.late_items(replica.entry_store, before_ms)
-    expiry = Expiry(replica, choice, before_ms, subtree, late)
+    by_age = by_name = None
+    if horizon_ms is not None:
+        choice = evolve(choice, horizon_ms=horizon_ms)
+        by_age = yield from _expiry(replica, choice, horizon_ms, is_named=False)
+    if named.items:
+        by_name = yield from _expiry(replica, choice, named.before_ms, is_named=True)
     apart_hlc = min((_last_entry_hlc(replica, member) for member in absent), default=None)
-    found = _Candidates(replica, Ties(replica, subtree, apart_hlc))
+    found = _Candidates(replica, Ties(replica, named.items, apart_hlc))
     staying = Counter[Stays]()
     for item in store.in_page_order(store.origins):
         yield
-        if subtree is not None and item != subtree and not store.tree.is_ancestor(subtree, item):
+        if (expiry := by_name if named.covers(store, item) else by_age) is None:
             continue
-        reason = expiry.stays(item) or objection(item)
+        reason = expiry.stays(item) or (None if expiry.is_named else objection(item))
         kind = kind_of(store, item)
-        found.visit(item, kind, reason)
+        found.visit(item, kind, reason, is_named=expiry.is_named)
         if reason is not None and kind in CLAIMABLE:
             staying[reason] += 1
     # The failed tasks are kept last, to learn what stays only for them.
     candidates = {*found.kinds, *found.failed}
-    for needed in _needed_by_authority(replica, before_ms):
-        candidates.difference_update(needed)
+    for scope, exp_ms in _scopes_of_grants(replica):
+        expiry = by_name if named.covers(store, scope) else by_age
+        if expiry is not None and exp_ms >= expiry.before_ms:
+            candidates.discard(scope)
         yield
-    if subtree is None:
-        candidates.difference_update(task for _, task in found.last_landings.values())
+    candidates.difference_update(task for _, task in found.last_landings.values())
     gone = yield from prunable(replica.entry_store, choice.floors, candidates, found.ties.needed_by)
     held_back = yield from found.keep_failed(gone)
     staying[Stays.NEEDED] += sum(found.kinds[it] in CLAIMABLE for it in found.kinds.keys() - gone)
@@ -114,6 +134,13 @@ def select(
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
     kinds = Counter(map(found.kinds.__getitem__, gone))
     return Selection(choice, kinds, len(found.unfinished & gone), +staying, sum(sizes), held_back)
+
+
+def _expiry(
+    replica: Replica, choice: Choice, before_ms: int, *, is_named: bool
+) -> Generator[None, None, Expiry]:
+    late = yield from replica.arrivals.late_items(replica.entry_store, before_ms)
+    return Expiry(replica, choice, before_ms, is_named, late)
 
 
 def _last_entry_hlc(replica: Replica, member: NodeKey) -> int:
@@ -146,11 +173,11 @@ class _Candidates:
     #: By target. A new clone learns from it that the branch has existed.
     last_landings: dict[str, tuple[int, WorknodeId]] = field(factory=dict)
 
-    def visit(self, item: WorknodeId, kind: str, reason: Stays | None) -> None:
+    def visit(self, item: WorknodeId, kind: str, reason: Stays | None, *, is_named: bool) -> None:
         store = self.replica.store
         if kind == files.KIND and (file := files.file_record(store, item)) and not file.is_deleted:
             self.contents.setdefault((file.digest, file.size), []).append(item)
-        if kind in CLAIMABLE and not is_plain(store.worknodes[item]):
+        if kind in CLAIMABLE and not is_named and not is_plain(store.worknodes[item]):
             self._note_landing(item)
         if marker_kind(store, item) == OF_RESTART:
             self.restart_markers.add(item)
@@ -200,9 +227,9 @@ class _Candidates:
         return marker_kind(store, item) is None and checked_task(store, item) is None
 
 
-def _needed_by_authority(replica: Replica, before_ms: int) -> Iterator[tuple[WorknodeId, ...]]:
-    """Yield the scopes of live grants."""
+def _scopes_of_grants(replica: Replica) -> Iterator[tuple[WorknodeId, int]]:
+    """Yield each item that an unrevoked grant names, with the grant's expiry."""
     ledger = replica.entry_store.ledger
     for act in list(ledger.links.acts.values()):
-        if act.grant is not None and act.grant.exp_ms >= before_ms and not ledger.cuts_of(act.id):
-            yield tuple(scope.id for scope in act.grant.scopes)
+        if act.grant is not None and not ledger.cuts_of(act.id):
+            yield from ((scope.id, act.grant.exp_ms) for scope in act.grant.scopes)

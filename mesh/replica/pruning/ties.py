@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from capability.ids import CLASS_OWN, CLASS_SHARED, WorknodeId, own_key, worknode_id
@@ -40,8 +41,8 @@ class Ties:
     """Finds what a staying item needs. `add` each candidate first, since some ties are theirs."""
 
     replica: Replica
-    #: An archived item that a person has named, and that its former parent therefore does not keep.
-    subtree: WorknodeId | None = None
+    #: Archived items that a person has named, and that their former parents therefore do not keep.
+    named: AbstractSet[WorknodeId] = frozenset()
     #: Since when a member may have been working apart; None if all are in touch.
     apart_hlc: int | None = None
     #: The candidates that stay with an item, or with any task of a batch.
@@ -56,7 +57,7 @@ class Ties:
             # The subtasks of a rejected breakdown are archived, but its goal's history names them.
             creator = store.origins[candidate].parent
             is_subtask = kind_of(store, creator) in CLAIMABLE and not part_of(store, candidate)
-            if candidate != self.subtree and is_subtask:
+            if candidate not in self.named and is_subtask:
                 owners.append(creator)
         elif kind == "alert":
             owners += [it for it in _linked(fields, "related") if kind_of(store, it) in CLAIMABLE]
