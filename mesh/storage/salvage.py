@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
@@ -209,13 +209,12 @@ def _looks_pruned(salvaged: Salvage, *, is_whole: bool) -> bool:
 
 def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> int:
     """Add the readable entries to *salvaged*, and return the last local number that was found."""
-    size = path.stat().st_size + (wal_of(path).stat().st_size if wal_of(path).exists() else 0)
     seen: set[bytes] = set()
     query = "SELECT header, sig, body, seq FROM log WHERE n = ?"
     last = 0
     failed: list[int] = []
     # Read rows individually, so that an unreadable page does not hide later ones.
-    for n in range(1, size // _ENTRY_BYTES_MIN + 2):
+    for n in _numbers_to_try(connection, path):
         try:
             row = connection.execute(query, (n,)).fetchone()
         except sqlite3.Error as error:
@@ -233,6 +232,19 @@ def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> 
     # A failure after the last row found does not prove that a row ever existed there.
     salvaged.unreadable += sum(1 for n in failed if n < last) or bool(failed)
     return last
+
+
+def _numbers_to_try(connection: sqlite3.Connection, path: Path) -> Iterable[int]:
+    """Return the rows of an intact file, as of a backup; of another, all that it has room for."""
+    try:
+        if connection.execute("PRAGMA quick_check(1)").fetchall() == [(b"ok",)]:
+            return [n for (n,) in connection.execute("SELECT n FROM log WHERE n > 0 ORDER BY n")]
+    except sqlite3.Error as error:
+        _raise_unless_damage(error)
+    except UnicodeDecodeError:
+        pass  # SQLite's error message quoted the damaged bytes.
+    size = path.stat().st_size + (wal_of(path).stat().st_size if wal_of(path).exists() else 0)
+    return range(1, size // _ENTRY_BYTES_MIN + 2)
 
 
 def _read_chain(salvaged: Salvage) -> None:
