@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sqlite3
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
-from itertools import chain
+from itertools import accumulate, chain
 from typing import Final, assert_never
 
 from capability.ids import WorknodeId
@@ -26,7 +27,7 @@ from mesh.core.records import (
     PutTouches,
     Record,
 )
-from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting
+from mesh.storage.bundles import BUNDLE_ENTRIES
 from mesh.storage.log import bundle_row, entry_row, read_entry
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events, pack_numbers, unpack_events
 from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_checksum
@@ -38,6 +39,8 @@ KEYS_MAX: Final = 32_768
 LOOSE_ENTRIES_MIN: Final = 1_024
 #: Bundles made per commit, so that an old home is converted without long pauses.
 BUNDLES_AT_ONCE_MAX: Final = 2
+#: Body bytes of a bundle that a commit makes. Packing them takes 60 ms, for which claims wait.
+PACKED_BYTES_MAX: Final = 512 * 1024
 #: Rows of events are merged only after a commit with fewer events. Longer rows compress well.
 _JOINED_BELOW: Final = 32
 #: Rows per statement. A guess.
@@ -65,7 +68,15 @@ def put_snapshot(connection: sqlite3.Connection, n: int, data: bytes) -> None:
 class Transaction:
     """Writes the records of one commit to the node's database, inside an open transaction."""
 
-    __slots__ = ("_connection", "_entries", "_events", "_keys", "_last_n", "_touched")
+    __slots__ = (
+        "_body_bytes",
+        "_connection",
+        "_entries",
+        "_events",
+        "_keys",
+        "_last_n",
+        "_touched",
+    )
 
     def __init__(self, connection: sqlite3.Connection, keys: dict[bytes, int]) -> None:
         """
@@ -82,6 +93,7 @@ class Transaction:
         # The numbers of the entries that touch each Worknode.
         self._touched: dict[WorknodeId, list[int]] = {}
         self._entries: list[tuple[object, ...]] = []
+        self._body_bytes = 0
 
     def _number(self, statement: str) -> int:
         number = self._connection.execute(statement).fetchone()[0]
@@ -121,7 +133,8 @@ class Transaction:
     def _pack_old(self) -> None:
         """Compress the oldest log entries into multi-entry rows (bundles), a few per commit."""
         execute = self._connection.execute
-        for _ in range(BUNDLES_AT_ONCE_MAX):
+        # A commit of large entries packs as much as it adds.
+        for _ in range(BUNDLES_AT_ONCE_MAX + self._body_bytes // PACKED_BYTES_MAX):
             first = self._first_loose()
             if self._last_n - first < LOOSE_ENTRIES_MIN + BUNDLE_ENTRIES:
                 return
@@ -129,9 +142,10 @@ class Transaction:
                 # Backfill replaces whole rows, so they must not contain newer entries.
                 return
             rows = execute(_OLDEST, (first, BUNDLE_ENTRIES)).fetchall()
+            sizes = accumulate(len(row[4]) if isinstance(row[4], bytes) else 0 for row in rows)
+            count = max(1, bisect_right(list(sizes), PACKED_BYTES_MAX))
             try:
-                entries = [read_entry(row) for row in rows]
-                batch = entries[: count_fitting(entries)]
+                batch = [read_entry(row) for row in rows[:count]]
                 row = bundle_row(first, batch)
             except ValueError:
                 # Damaged; a reader will report it. Later entries stay unbundled too.
@@ -207,6 +221,7 @@ class Transaction:
         assert record.n == self._last_n + 1, f"entry {record.n} after {self._last_n}"
         self._last_n = record.n
         self._entries.append(entry_row(record.n, record.entry))
+        self._body_bytes += record.entry.header.body_len
         for node in dict.fromkeys(record.touched):
             self._touched.setdefault(node, []).append(record.n)
 

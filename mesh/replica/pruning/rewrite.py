@@ -43,6 +43,8 @@ from mesh.worknode.redaction import redacted_texts, with_derived_forms
 #: Work in short steps. A step may yield what it wants from a peer, and is then sent the answer.
 type Steps[T] = Generator[Wanted | None, Sequence[bytes] | None, T]
 _COMMIT_ENTRIES: Final = 64
+#: A commit compresses about as much as it adds, and the node stands still meanwhile.
+_COMMIT_BYTES: Final = 256 * 1024
 #: Changed items after which the finished ones are packed, to bound the memory.
 _EVICT_ITEMS: Final = 8_192
 #: Changed items that `finish` may have to pack. A busy node may never get down to that.
@@ -122,6 +124,7 @@ class Rewrite:
     _survivors: Survivors = field(init=False)
     _late: LateWrites = field(factory=LateWrites)
     _records: list[Record] = field(factory=list)
+    _body_bytes: int = 0
     #: The old local number up to which the entries beyond the floors are copied.
     _copied: int = 0
 
@@ -314,7 +317,8 @@ class Rewrite:
         self.new.fold.fold_due(self.new.clock.last)
         self._follow_claims()
         self._records.append(PutEntry(n, entry, touched, own=False))
-        if len(self._records) >= _COMMIT_ENTRIES:
+        self._body_bytes += len(entry.body)
+        if len(self._records) >= _COMMIT_ENTRIES or self._body_bytes >= _COMMIT_BYTES:
             self._commit()
         return touched
 
@@ -337,6 +341,7 @@ class Rewrite:
     def _commit(self) -> None:
         self.target.commit(self._records)
         self._records = []
+        self._body_bytes = 0
         self.new.committed()
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -129,3 +131,30 @@ def test_damaged_bundle_is_reported_and_affects_only_itself(
     salvaged = salvage(path)
     assert salvaged.entries == entries[:256] + entries[512:]
     assert salvaged.unreadable == BUNDLE_ENTRIES
+
+
+def test_a_small_commit_compresses_little(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    entries = [an_entry(seq, b"x" * 50_000) for seq in range(1, BUNDLE_ENTRIES + 3)]
+    *loose, last = [PutEntry(n, entry, (), own=False) for n, entry in enumerate(entries, 1)]
+    with SqliteStore(path) as store:
+        store.commit(loose)
+        monkeypatch.setattr(transaction, "LOOSE_ENTRIES_MIN", 0)
+        store.commit([last])
+        [(packed,)] = store._rows("SELECT max(seq) FROM log WHERE NOT length(header)")
+        assert 0 < packed * 50_000 <= 1024 * 1024
+        assert [stored.entry for stored in store.entries()] == entries
+
+
+def test_an_intact_file_is_salvaged_with_one_query_for_each_row(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    entries, statements, connect = _filled(path), list[str](), sqlite3.connect
+
+    def traced(*arguments: Any, **options: Any) -> sqlite3.Connection:
+        connection: sqlite3.Connection = connect(*arguments, **options)
+        connection.set_trace_callback(statements.append)
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", traced)
+    assert salvage(path).entries == entries
+    assert sum("WHERE n =" in statement for statement in statements) <= COUNT
