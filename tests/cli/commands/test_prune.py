@@ -54,3 +54,14 @@ def test_a_program_prunes_through_a_running_node(running, monkeypatch):
     monkeypatch.delenv("MESH_TASK_ID")
     assert "daily" in running.run("status").stdout
     assert running.ok("prune", "--off") == {"daily_s": None}
+
+
+def test_an_erasure_can_wait_for_the_next_pruning(founded):
+    first, last = (founded.ok("create", title)["id"] for title in ("first", "last"))
+    for item in first, last:
+        founded.ok("archive", item)
+    founded.fails(2, "prune", first, "--later")
+    assert "1 subtree in all" in founded.run("prune", first, "--later", "--yes").stdout
+    assert "the next removes 1 archived subtree" in founded.run("status").stdout
+    assert "including 1 subtree" in founded.run("prune", last, "--yes").stdout
+    founded.fails(3, "show", first)
