@@ -35,8 +35,10 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
             "are needed",
             hint="include some of the text around it, and pass it on standard input with --file -",
         )
-    # A buffered write is in no log entry until the buffer is flushed.
-    await context.node.seal()
+    # A buffered write is in no log entry until the buffer is flushed. That also takes a snapshot,
+    # for which claims wait.
+    if context.node.replica.pending.touches(resolve(context.node.replica, args["node"])):
+        await context.node.seal()
     replica = context.node.replica
     item = resolve(replica, args["node"])
     redacted = redactions(replica)
