@@ -28,6 +28,7 @@ from mesh.node.clock import system_now
 from mesh.node.crashpoints import reach
 from mesh.node.driver import Driver
 from mesh.node.erased_texts import ErasedTexts
+from mesh.node.next_backlog import NextBacklog
 from mesh.node.pruned_files import PrunedFiles
 from mesh.node.sliced_work import in_slices, reloaded
 from mesh.node.step import internal_error, storage_error
@@ -39,6 +40,7 @@ from mesh.replica.pruning.safeguards import reaches_floors
 from mesh.storage import SqliteStore
 from mesh.storage.index_file import NAME, PRUNED_NAME, REDACTED_NAME, delete_copy, delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
+from mesh.worknode.backlog import Backlog
 from mesh.worknode.redaction import redacted_texts
 
 #: The new database leaves this much of the disk to the one in use: twice its write-ahead log.
@@ -79,6 +81,7 @@ class Pruner:
     index: PrunableIndex | None = None
     #: Called when the new database has been swapped in. They must not read the replica.
     after_swap: list[Callable[[], None]] = field(factory=list)
+    _backlog: NextBacklog | None = None
     _wake: trio.Event = field(factory=trio.Event)
     #: When to delete the files of pruned items, on trio's clock.
     _files_due_s: float = 0.0
@@ -95,6 +98,11 @@ class Pruner:
     def after_batch(self) -> None:
         if self.driver.engine.machines.prunings.attempt() is not None:
             self._wake.set()
+
+    def take_backlog(self) -> Backlog | None:
+        """Return, once, the backlog that the last pruning has read for the present store."""
+        backlog, self._backlog = self._backlog, None
+        return None if backlog is None else backlog.take(self.driver.engine.replica)
 
     async def run(self) -> None:
         """Follow the orders that peers offer, until cancelled."""
@@ -153,8 +161,9 @@ class Pruner:
                     # Only an entry can be redacted again, and a buffered write is in none.
                     await self.driver.request(Seal)
                     await self.files.erase(rewrite)
+                backlog = await self.work(NextBacklog.read(rewrite))
                 await trio.to_thread.run_sync(target.sync)
-                stall_s = await self._swap_when_unused(rewrite, target)
+                stall_s = await self._swap_when_unused(rewrite, target, backlog)
         finally:
             self.rewrite = None
             if self.index is not None:
@@ -176,11 +185,13 @@ class Pruner:
                 hint="free some space: what stays is copied before the old database is deleted",
             )
 
-    async def _swap_when_unused(self, rewrite: Rewrite, target: SqliteStore) -> float:
+    async def _swap_when_unused(
+        self, rewrite: Rewrite, target: SqliteStore, backlog: NextBacklog
+    ) -> float:
         """Swap *target* in once nothing else has the database open. Return the stall in seconds."""
         give_up_s = trio.current_time() + IN_USE_S_MAX
         finish = partial(self._finish, rewrite, target)
-        swap = partial(self._swap, rewrite, target)
+        swap = partial(self._swap, rewrite, target, backlog)
         while True:
             if self.index is not None:
                 await self.index.begin_pruned(rewrite)
@@ -209,7 +220,7 @@ class Pruner:
         target.commit(metadata)
         target.sync()
 
-    def _swap(self, rewrite: Rewrite, target: SqliteStore) -> Swapped:
+    def _swap(self, rewrite: Rewrite, target: SqliteStore, backlog: NextBacklog) -> Swapped:
         home = self.path.parent
         has_index = self.index is not None and self.index.finish_pruned(rewrite)
         # Before the rename, so that no crash leaves pruned text in them.
@@ -223,6 +234,8 @@ class Pruner:
         if has_index:
             with suppress(OSError):  # The index is then rebuilt.
                 (home / PRUNED_NAME).replace(home / NAME)
+        backlog.swapped(rewrite.old.store)
+        self._backlog = backlog
         for notify in self.after_swap:
             notify()
         return Swapped(tuple(sorted(rewrite.changed)))

@@ -132,6 +132,7 @@ class Store:
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _rare_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _lasting_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    _next_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
@@ -251,12 +252,17 @@ class Store:
         self._lasting_followers.append(self.follow())
         return self._lasting_followers[-1]
 
+    def follow_successor(self) -> set[WorknodeId]:
+        """Like `follow`, for the store that a pruning is about to put in this one's place."""
+        self._next_followers.append(set())
+        return self._next_followers[-1]
+
     def succeed(self, old: Store, changed: Collection[WorknodeId]) -> None:
         """Take over from the store before a pruning, in which the *changed* items differed."""
         self.reported = old.reported
         self.finder = old.finder
         self._lasting_followers = old._lasting_followers
-        self._followers += self._lasting_followers
+        self._followers += self._lasting_followers + old._next_followers
         for follower in self._lasting_followers:
             follower.update(changed)
 

@@ -60,7 +60,11 @@ def _result(steps, peer):
 class Machine(Node):
     busy_s = 0.0
     is_overloaded = False
-    pruner = property(lambda _: SimpleNamespace(after_swap=[], files=SimpleNamespace(lock=None)))
+    pruner = property(
+        lambda _: SimpleNamespace(
+            after_swap=[], take_backlog=lambda: None, files=SimpleNamespace(lock=None)
+        )
+    )
     meters = SimpleNamespace(heard={})
     hiccups = SimpleNamespace(current=lambda _: None, has_contact=True)
 

@@ -8,9 +8,12 @@ from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
+from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.choice import Choice, Floors, prunable
 from mesh.replica.pruning.compose import compose
+from mesh.worknode.backlog import Backlog
 from tests.mesh.node.nodes import LOOPBACK, ticket_from
+from tests.mesh.worknode.queries import query_results
 from tests.waiting import until
 
 
@@ -71,3 +74,11 @@ async def one_of_two_done(node):
     stays, done = await add_tasks(node, 2)
     await finish(node, done)
     return stays, done
+
+
+def check_backlog(node) -> None:
+    """Assert that a node's backlog answers as one that has read its store from the start."""
+    kept = node.tasks
+    fresh = Backlog(node.replica.store, kept.now_ms, Enforcement(node.replica))
+    assert query_results(kept) == query_results(fresh)
+    assert {it: kept.row(it) for it in kept.open()} == {it: fresh.row(it) for it in fresh.open()}

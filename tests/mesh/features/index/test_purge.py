@@ -24,7 +24,7 @@ from tests.mesh.features.index.workload import (
     work,
 )
 from tests.mesh.features.members import mesh_of
-from tests.mesh.node.pruned import prune
+from tests.mesh.node.pruned import check_backlog, prune
 from tests.waiting import until
 
 pytestmark = pytest.mark.full
@@ -93,6 +93,7 @@ async def test_the_index_equals_a_new_one(tmp_path, monkeypatch, event, restarts
             await mesh.close("anna")
             anna = await mesh.open("anna")
         kept = await used(anna)
+        check_backlog(anna.node)
         await check_index(anna.node)
         assert SECRET.encode() not in contents(tmp_path / "anna")
         service.index_of(anna.node).rebuild("a test")
@@ -141,9 +142,11 @@ async def test_work_goes_on_while_the_file_is_written(tmp_path, monkeypatch, eve
             nursery.start_soon(remove, anna, event, leak)
             await until(is_written.is_set)
             await paid(anna, "meanwhile")
+            await anna.do("claim", "cy", node=await anna.new("running"))
             assert (await used(anna)).cost_micros == 500_000
             may_end.set()
         assert (await used(anna)).cost_micros == 500_000
+        check_backlog(anna.node)
         await check_index(anna.node)
 
 

@@ -1,5 +1,7 @@
 """Around a pruning, the node does not read all of its tasks without a pause."""
 
+from functools import partial
+
 import pytest
 
 from mesh.features.monitoring.checks import CHECKS
@@ -8,7 +10,9 @@ from mesh.features.pruning.readiness import require_ready
 from mesh.operations.timeslice import READ_BATCH
 from mesh.worknode import statehash
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.text import id_text
 from tests.mesh.features.pruning.finished_work import finished, mesh, prune
+from tests.mesh.node.pruned import check_backlog
 
 __all__ = ["mesh"]
 
@@ -40,8 +44,33 @@ async def test_each_health_check_reads_the_open_tasks_in_batches(mesh, monkeypat
     for check in CHECKS:
         await finished(anna)
         assert (await prune(anna))["done"]
+        # As after a start, no backlog is at hand.
+        anna.node.pruner.take_backlog()
+        anna.node._tasks = None
         with monkeypatch.context() as patch:
             patch.setattr(Backlog, "refresh", counting)
             await run_check(anna.node, check, "")
     assert read_at_once["workers"] == READ_BATCH
     assert [name for name, read in read_at_once.items() if read > READ_BATCH] == []
+
+
+async def test_the_first_claim_after_a_pruning_reads_no_other_open_task(mesh, monkeypatch):
+    anna = mesh.anna
+    gated = await anna.new("Gated", kind="project")
+    await anna.do("gate_add", on=gated, name="review", human=True)
+    in_review = await finished(anna, under=gated)
+    await finished(anna)
+    first, *others = [await anna.new(f"open {number}") for number in range(20)]
+    await anna.do("claim", "cy", node=others.pop())
+    read, read_row = [], Backlog._read
+
+    def recorded(backlog, item):
+        read.append(id_text(item))
+        return read_row(backlog, item)
+
+    anna.node.pruner.after_swap.append(partial(monkeypatch.setattr, Backlog, "_read", recorded))
+    assert (await prune(anna))["done"]
+    assert (await anna.do("ready", "bo", claim=True))["id"] == first
+    assert set(read).isdisjoint(others)
+    assert (await anna.do("show", node=in_review))["stage"] == "review"
+    check_backlog(anna.node)
