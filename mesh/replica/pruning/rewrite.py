@@ -181,7 +181,8 @@ class Rewrite:
         for wanted in self.catch_up():
             assert wanted is None, "entries that arrive after a loan are stored whole"
         self._copy_proofs()
-        self._save_snapshot()
+        self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
+        self._commit()
         self._late.named.update(self.replica.startup_rows.items_in(self.new))
         secrets = self.secrets()
         for_repair = set_aside_stubs(self.replica, self.new, self._late, secrets)
@@ -331,12 +332,13 @@ class Rewrite:
         """Move finished items to disk, so that neither memory nor `finish` has all of them."""
         for _ in prepare_snapshot(self.new):
             yield None
-        self._save_snapshot()
+        self.new.store.origins.pages()
         yield None
-
-    def _save_snapshot(self) -> None:
-        self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
+        # Only its pages are needed yet. The rest has every open task, and takes long to compress.
+        self._records.append(evolve(snapshot.dump(self.new, rules=RULES_VERSION), data=b""))
+        yield None
         self._commit()
+        yield None
 
     def _commit(self) -> None:
         self.target.commit(self._records)
