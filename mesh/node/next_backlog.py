@@ -49,8 +49,7 @@ class NextBacklog:
         """Cost: O(unfinished items)."""
         store = rewrite.new.store
         backlog = Backlog(store, rewrite.clock().wall_ms, _EveryGate(store))
-        while not backlog.refresh(_STEP):
-            yield
+        yield from backlog.load(_STEP)
         return cls(backlog)
 
     def swapped(self, old: Store) -> None:

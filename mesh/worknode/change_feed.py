@@ -24,7 +24,9 @@ class ChangeFeed:
         changed: The store adds each item that changes; the cache removes those that it has read.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, outlasts_prunings: bool = False) -> None:
+        """With *outlasts_prunings*, a pruned store is not new. The cache may then hold only ids."""
+        self._outlasts_prunings = outlasts_prunings
         self.changed: set[WorknodeId] = set()
 
     def attach(self, store: Store, *, rarely: bool = False) -> bool:
@@ -35,7 +37,10 @@ class ChangeFeed:
         """
         if store.feeds(self.changed):
             return False
-        self.changed = store.follow_rarely() if rarely else store.follow()
+        if self._outlasts_prunings:
+            self.changed = store.follow_across_prunings()
+        else:
+            self.changed = store.follow_rarely() if rarely else store.follow()
         return True
 
     def take_notable(self, store: Store) -> list[WorknodeId]:

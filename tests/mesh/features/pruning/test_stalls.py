@@ -7,6 +7,7 @@ import pytest
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import run_check
 from mesh.features.pruning.readiness import require_ready
+from mesh.features.reporting import unknown_calls
 from mesh.operations.timeslice import READ_BATCH
 from mesh.worknode import statehash
 from mesh.worknode.backlog import Backlog
@@ -74,3 +75,30 @@ async def test_the_first_claim_after_a_pruning_reads_no_other_open_task(mesh, mo
     assert set(read).isdisjoint(others)
     assert (await anna.do("show", node=in_review))["stage"] == "review"
     check_backlog(anna.node)
+
+
+async def test_no_open_task_is_searched_for_unknown_calls_again(mesh, monkeypatch):
+    anna = mesh.anna
+    waiting = await anna.new("waiting", set=[["max_duration", "1h"], ["expires_after", "1d"]])
+    unknown_calls.with_due_calls(anna.node)
+    await finished(anna)
+    assert (await prune(anna))["done"]
+    read = []
+    monkeypatch.setattr(unknown_calls, "unsettled_calls", lambda _, it: read.append(id_text(it)))
+    assert unknown_calls.with_due_calls(anna.node) == []
+    assert waiting not in read
+
+
+async def test_a_backlog_that_loads_in_steps_sorts_each_task_once(mesh, monkeypatch):
+    swarm = await mesh.anna.new("Desk", kind="swarm")
+    tasks = [await mesh.anna.new(f"open {number}", under=swarm) for number in range(40)]
+    placed, place = [], Backlog._place
+
+    def recorded(backlog, task, *rest):
+        placed.append(id_text(task))
+        return place(backlog, task, *rest)
+
+    monkeypatch.setattr(Backlog, "_place", recorded)
+    backlog = Backlog(mesh.anna.node.replica.store)
+    assert len(list(backlog.load(1))) >= len(tasks) - 1
+    assert sorted(it for it in placed if it in tasks) == sorted(tasks)
