@@ -889,7 +889,7 @@ class Index:
         """Commit and close the search index. Called when the node shuts down."""
         self.node.replica.store.finder = None
         self.node.pruner.index = None
-        if self.needs_purge:
+        if self.needs_purge and redactions_of(self.node.replica):
             self._discard()
         with suppress(MeshError), self._guarded():
             self._commit()

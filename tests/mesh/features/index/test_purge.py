@@ -228,3 +228,18 @@ async def test_without_room_for_a_copy_the_index_is_rebuilt_on_disk(tmp_path, mo
             ".db-shm",
         }
         assert SECRET.encode() not in contents(tmp_path / "anna")
+
+
+async def test_a_stop_right_after_an_erasure_keeps_the_index(tmp_path, reads):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("budget_set", node="/", cost=1000.0)
+        other = await paid(anna, "other")
+        await check_index(anna.node)
+        await remove(anna, "redaction", await paid(anna, "leak", description=SECRET))
+        await erase(anna)
+        await used(anna)
+        await mesh.close("anna")
+        reads.clear()
+        assert await titles(await mesh.open("anna"), "other") == {"other"}
+        assert id_bytes(other) not in reads
