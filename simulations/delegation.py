@@ -16,7 +16,7 @@ from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from mesh.core.writes import SetRegister
 from mesh.swarm.delegation import OPT_IN, Delegation, HelperGrant, Permissions
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from simulations import homes
 from simulations.checkers.delegation import DelegatedGrants
 from simulations.strike import SECOND_US

@@ -434,7 +434,9 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "shares ignore regions": Drill(
         "with `share_by=region`, shares still go by hash alone (`mesh.engine.absences`)",
-        plant("mesh.worknode.backlog:Backlog", "is_shared_by_region", always_return(False)),
+        plant(
+            "mesh.worknode.backlog.settings:Settings", "is_shared_by_region", always_return(False)
+        ),
         evolve(
             _HELPING,
             strikes=(Strike(40 * SECOND_US, 120 * SECOND_US, "halves", (0, 2)),),

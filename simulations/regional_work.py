@@ -25,7 +25,7 @@ from mesh.engine.claimants import Claimants
 from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Offers, is_holder_unresponsive
 from mesh.swarm.regions import IdleAgents
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS
 from simulations.checkers.fresh_progress import REPORT_S, FreshProgress
@@ -246,7 +246,7 @@ class WorkSharingLoad(Watcher):
         store = host.running.replica.store
         if store.task_state(task).holder is not None:
             return is_holder_unresponsive(host.running.machines.beats, store, task)
-        return self.backlog(host).obstacle(task, host.now.wall_ms) is None
+        return self.backlog(host).waits.obstacle(task, host.now.wall_ms) is None
 
     def answered(self, host: Host, reply: Reply) -> None:
         if (agent := self._requests.pop((host.number, reply.request), None)) is None:

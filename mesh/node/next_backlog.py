@@ -16,7 +16,7 @@ from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.rewrite import Rewrite
 from mesh.replica.replica import Replica
 from mesh.worknode.approval import unmet_gates
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.store import Store
 
 #: Items that are read in one step: a few milliseconds.

@@ -40,7 +40,7 @@ from mesh.replica.pruning.safeguards import reaches_floors
 from mesh.storage import SqliteStore
 from mesh.storage.index_file import NAME, PRUNED_NAME, REDACTED_NAME, delete_copy, delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.redaction import redacted_texts
 
 #: The new database leaves this much of the disk to the one in use: twice its write-ahead log.

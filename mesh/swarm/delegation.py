@@ -26,7 +26,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.inputs import IssueGrant, Now, Revoke
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.store import Store
 
 #: The swarm's hidden register that is true while it accepts helpers.
@@ -249,7 +249,7 @@ class Delegation:
         swarm_region = self.backlog.region(swarm)
         if region in {"", swarm_region}:
             return False
-        return self._any_within(swarm, self.backlog.ready(now.wall_ms, (swarm_region,)))
+        return self._any_within(swarm, self.backlog.search.ready(now.wall_ms, (swarm_region,)))
 
     def _is_working(self, helper: NodeKey, swarm: WorknodeId) -> bool:
         return self._any_within(swarm, self.backlog.claims.tasks((helper,)))

@@ -24,7 +24,8 @@ from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_help_with
 from mesh.swarm.selection import candidates, missing
 from mesh.swarm.shares import Shares
-from mesh.worknode.backlog import NO_SHORTCUTS, Backlog, Shortcuts
+from mesh.worknode.backlog.backlog import Backlog
+from mesh.worknode.backlog.search import NO_SHORTCUTS, Shortcuts
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.store import Store
 
@@ -101,7 +102,7 @@ class Offers:
     def _other_regions_tasks(self) -> Iterator[WorknodeId]:
         own_region = self.beats.region
         if own_region:
-            others = {name for name in self.backlog.regions() if name not in {"", own_region}}
+            others = {name for name in self.backlog.order.regions() if name not in {"", own_region}}
             yield from self._offered(others, self.is_elsewhere)
 
     def local_tasks(self) -> Iterator[WorknodeId]:
@@ -130,7 +131,7 @@ class Offers:
     ) -> Iterator[WorknodeId]:
         backlog = self.backlog
         abandoned = self._abandoned(in_regions)
-        ready = backlog.ready(
+        ready = backlog.search.ready(
             self.now.wall_ms,
             regions,
             under=self.under,
@@ -215,7 +216,7 @@ class Offers:
         else:
             # Whose a task is costs less to find out than whether it is wanted.
             equal = self._equal(listing(evolve(self, wanted=_is_any)), self.wanted)
-            tasks = shares.next_tasks(equal, self.wanted, self.backlog.is_shared_by_region)
+            tasks = shares.next_tasks(equal, self.wanted, self.backlog.settings.is_shared_by_region)
         return candidates(self.beats, self.backlog, tasks, self.now)
 
     def _equal(
@@ -228,14 +229,16 @@ class Offers:
             yield from takewhile(lambda task: self.backlog.priority(task) == priority, tasks)
 
     def _least_urgent(self, region: str) -> Iterator[WorknodeId]:
-        last = self.backlog.ready(
+        last = self.backlog.search.ready(
             self.now.wall_ms, (region,), from_last=True, shortcuts=self.shortcuts
         )
         if (shares := self.shares()) is None:
             return filter(self.wanted, last)
         # A share is worked on from its beginning, since the other side takes it from the end.
         equal = list(islice(self._equal(last, self.wanted), shares.searched_max))
-        return shares.next_tasks(reversed(equal), self.wanted, self.backlog.is_shared_by_region)
+        return shares.next_tasks(
+            reversed(equal), self.wanted, self.backlog.settings.is_shared_by_region
+        )
 
     def _from_overloaded_region(self, waited_ms: int) -> Choice:
         beats = self.beats

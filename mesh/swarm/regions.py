@@ -22,7 +22,7 @@ from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beat, Beats
 from mesh.swarm.selection import competitors
 from mesh.swarm.shares import weight
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 
 #: Helpers choose among this many of the least urgent tasks, because a region's own agents start
 #: with the most urgent. An estimate.
@@ -120,7 +120,7 @@ def overloaded_regions(
             region with a ready task is returned, assuming that its own idle agents will not take
             it.
     """
-    others = [name for name in backlog.regions() if name not in {"", beats.region}]
+    others = [name for name in backlog.order.regions() if name not in {"", beats.region}]
     if not others:
         return []
     others.sort(key=lambda name: (distances.get(name, math.inf), name))
@@ -146,7 +146,7 @@ def has_waited_enough(beats: Beats, waited_ms: int) -> bool:
 
 
 def _has_more(backlog: Backlog, region: str, idle: int, now: Now) -> bool:
-    return next(islice(backlog.ready(now.wall_ms, (region,)), idle, None), None) is not None
+    return next(islice(backlog.search.ready(now.wall_ms, (region,)), idle, None), None) is not None
 
 
 def task_to_help_with(

@@ -19,7 +19,7 @@ from capability.ids import NodeKey, WorknodeId
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 
 #: Time for a claim to reach linked nodes, in seconds. An estimate: ten times a LAN's worst case.
 PROPAGATION_S: Final = 0.1
@@ -76,7 +76,7 @@ def candidates(
     # Each task of a batch lies beyond the others' shares that the previous one has passed over.
     window += min(2 * nodes * len(backlog.promised), _BATCH_WINDOW_MAX)
     tasks = chain((best,), islice(equal, window))
-    return _own_share(beats.signer.public, rivals, backlog.with_room(tasks)) or [best]
+    return _own_share(beats.signer.public, rivals, backlog.slots.with_room(tasks)) or [best]
 
 
 def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:

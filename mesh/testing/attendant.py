@@ -226,7 +226,7 @@ async def _open_tasks(node: Node) -> dict[str, _OpenTask]:
         row = node.tasks.row(task)
         assert row is not None
         ready_ms = max(row.retry_ms, row.wakes_ms)
-        obstacle = node.tasks.obstacle(task, now_ms)
+        obstacle = node.tasks.waits.obstacle(task, now_ms)
         found[id_text(address)] = _OpenTask(
             stage=stage,
             ready_ms=ready_ms if now_ms < ready_ms < ENDLESS_MS else None,

@@ -258,11 +258,14 @@ class Inspector:
 def _partition_cause(node: Node, task: WorknodeId | None) -> Cause | None:
     """Return the cause that names a task's shares; None without `when_apart=share`."""
     node.tasks.refresh()
-    if task is None or node.tasks.shared_since_ms(ancestors_of(node.replica.store, task)) is None:
+    if (
+        task is None
+        or node.tasks.settings.shared_since_ms(ancestors_of(node.replica.store, task)) is None
+    ):
         return None
-    if node.tasks.hosts_of(ancestors_of(node.replica.store, task)) is not None:
+    if node.tasks.settings.hosts_of(ancestors_of(node.replica.store, task)) is not None:
         return Cause.PARTITION_WITH_MAJORITY
-    if node.tasks.is_shared_by_region(task):
+    if node.tasks.settings.is_shared_by_region(task):
         return Cause.PARTITION_WITH_SHARE_BY_REGION
     return Cause.PARTITION_WITH_SHARE
 

@@ -17,7 +17,7 @@ from crdt.classes import frozen
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.writes import Write
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.reading import Readable
 
 #: The delay between the turns of two nodes, long enough for an entry to reach every node.

@@ -14,7 +14,7 @@ from mesh.triggers.cron import Firing, missed_firings
 from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
 from mesh.triggers.trigger import Trigger, read_trigger
 from mesh.worknode import declared
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable
@@ -87,7 +87,7 @@ def hold_of(backlog: Backlog, trigger: Trigger, now_ms: int) -> Hold | None:
     """Return what keeps a schedule from creating a task that is due; None if nothing does."""
     if trigger.type != "cron" or not forbids_overlap(trigger):
         return None
-    if backlog.turn(trigger.node, now_ms) is None:
+    if backlog.triggers.turn(trigger.node, now_ms) is None:
         return None
     try:
         causes = due_causes(trigger, now_ms)
@@ -105,4 +105,4 @@ def _delaying_task(
 ) -> WorknodeId | None:
     if not forbids_overlap(trigger) or was_created(backlog.store, task_id_of(trigger, cause)):
         return None
-    return backlog.turn(trigger.node, now_ms)
+    return backlog.triggers.turn(trigger.node, now_ms)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode import stops
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 
 
 @define(eq=False)
@@ -30,6 +30,6 @@ class EndingSwarms:
             return
         facts = stops.CancelledSwarm() in row.stops, row.task_lifetime_s
         if self._known.pop(changed, (False, None)) != facts:
-            yield from backlog.open_below(changed)
+            yield from backlog.links.open_below(changed)
         if facts != (False, None):
             self._known[changed] = facts

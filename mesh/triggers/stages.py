@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import pause_written_hlc
@@ -65,8 +65,8 @@ def _ancestors_changed_ms(backlog: Backlog, task: WorknodeId) -> Iterator[int]:
 
 def _prerequisites_ended_ms(backlog: Backlog, task: WorknodeId) -> Iterator[int]:
     lineage = (task, *ancestors_of(backlog.store, task))
-    needs = [need for item in lineage for need in backlog.needs(item)]
-    for prerequisite in (*needs, *backlog.indexed_subtasks(task)):
+    needs = [need for item in lineage for need in backlog.links.needs(item)]
+    for prerequisite in (*needs, *backlog.links.indexed_subtasks(task)):
         if (row := backlog.row(prerequisite)) is not None and not row.is_open:
             yield row.ended_ms
 
@@ -81,13 +81,13 @@ class StageFollower:
 
     def affected(self, backlog: Backlog, changed: WorknodeId) -> Iterator[WorknodeId]:
         """Yield those tasks. Cost: O(dependants), plus O(open items) if a container has changed."""
-        dependants = backlog.needed_by(changed)
+        dependants = backlog.links.needed_by(changed)
         yield from filter(backlog.is_open, dependants)
-        if (parent := backlog.parent(changed)) is not None and backlog.is_open(parent):
+        if (parent := backlog.links.parent(changed)) is not None and backlog.is_open(parent):
             yield parent
         for item in (changed, *dependants):
             if self._passes_on_news(backlog, item):
-                yield from backlog.open_descendants(item)
+                yield from backlog.links.open_descendants(item)
 
     def _passes_on_news(self, backlog: Backlog, item: WorknodeId) -> bool:
         row = backlog.row(item)
@@ -100,7 +100,7 @@ class StageFollower:
             row.is_shelved,
             row.not_before_ms,
             row.task_lifetime_s,
-            bool(backlog.open_needs(item)),
+            bool(backlog.links.open_needs(item)),
         )
         is_news = self._passed_on.get(item) != passed_on
         self._passed_on[item] = passed_on

@@ -11,9 +11,9 @@ looked at again when that changes.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from enum import Enum, StrEnum, auto
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.cells import DOT_INDEX_BITS
@@ -24,9 +24,11 @@ from mesh.worknode.made_tasks import awaited_tasks, mapped_tasks
 from mesh.worknode.outliving import UNHEARD_MS, Outliving, archived_ms
 from mesh.worknode.overlaps import revived_hlc
 from mesh.worknode.pruned import was_created
-from mesh.worknode.store import Store
 from mesh.worknode.task import Row
 from mesh.worknode.task_state import COMPLETED
+
+if TYPE_CHECKING:
+    from mesh.worknode.backlog.backlog import Backlog
 
 
 class FailureCause(StrEnum):
@@ -63,20 +65,6 @@ class Rest(NamedTuple):
     task: WorknodeId
 
 
-class Tasks(Protocol):
-    """What `Endings` reads of the backlog. None of it refreshes that."""
-
-    store: Store
-    now_ms: int
-
-    def indexed_row(self, node: WorknodeId) -> Row | None: ...
-    def indexed_subtasks(self, parent: WorknodeId) -> Collection[WorknodeId]: ...
-    def indexed_ending(self, task: WorknodeId, now_ms: int) -> Ending | None: ...
-    def may_go_on(self, task: WorknodeId) -> bool: ...
-    def look_again(self, task: WorknodeId, at_ms: int | None) -> None: ...
-    def expires_ms(self, node: WorknodeId) -> int | None: ...
-
-
 @define(eq=False)
 class Endings:
     """
@@ -88,7 +76,8 @@ class Endings:
         dependants: For each task, those that rest on it, and its hooks.
     """
 
-    _tasks: Tasks
+    #: Nothing that is called here may refresh it.
+    _tasks: Backlog
     rests: dict[WorknodeId, Rest] = field(factory=dict)
     outliving: dict[WorknodeId, list[Outliving]] = field(factory=dict)
     dependants: defaultdict[WorknodeId, set[WorknodeId]] = field(factory=lambda: defaultdict(set))
@@ -106,10 +95,10 @@ class Endings:
             if rest is not None:
                 self.rests[task] = rest
                 self.dependants[rest.task].add(task)
-                self._tasks.look_again(rest.task, self._tasks.expires_ms(rest.task))
+                self._tasks.order.look_again(rest.task, self._tasks.expires_ms(rest.task))
                 others.add(rest.task)
             elif (row := self._tasks.indexed_row(task)) and row.has_mapped and row.is_open:
-                self._tasks.look_again(task, self._tasks.expires_ms(task))
+                self._tasks.order.look_again(task, self._tasks.expires_ms(task))
             updated += sorted(others - seen)
             seen |= others
         return updated
@@ -126,7 +115,7 @@ class Endings:
     def _note_runs(self, task: WorknodeId) -> None:
         if runs := self._runs_of(task):
             self.outliving[task] = runs
-            self._tasks.look_again(task, min(run.until_ms for run in runs))
+            self._tasks.order.look_again(task, min(run.until_ms for run in runs))
         else:
             self.outliving.pop(task, None)
 
@@ -169,7 +158,7 @@ class Endings:
         return self._tasks.may_go_on(task) or self._first_rest(task, seen) is not None
 
     def _with_parts(self, task: WorknodeId, row: Row) -> list[WorknodeId]:
-        below = self._tasks.indexed_subtasks(task) if row.restarted_era is not None else ()
+        below = self._tasks.links.indexed_subtasks(task) if row.restarted_era is not None else ()
         rows = ((it, self._tasks.indexed_row(it)) for it in sorted(below))
         return [task, *(it for it, part in rows if part is not None and part.part is not None)]
 

@@ -21,7 +21,7 @@ from simulations.checkers.checker import Checker
 from simulations.checkers.starts import components_of
 
 if TYPE_CHECKING:
-    from mesh.worknode.backlog import Backlog
+    from mesh.worknode.backlog.backlog import Backlog
     from simulations.host import Host
 
 _ALLOWED: Final = READ | COMMENT | WRITE | CREATE | CLAIM
@@ -87,7 +87,7 @@ class DelegatedGrants(Checker):
             host.region != founder.region
             and host.signer.public not in self.issued
             and component.get(founder.number) == component[host.number]
-            and any(backlog.ready(host.now.wall_ms, (founder.region,)))
+            and any(backlog.search.ready(host.now.wall_ms, (founder.region,)))
         )
         if not is_due:
             self._since_s.pop(host.number, None)

@@ -13,7 +13,7 @@ from simulations.checkers.checker import Checker
 from simulations.checkers.starts import components_of
 
 if TYPE_CHECKING:
-    from mesh.worknode.backlog import Backlog
+    from mesh.worknode.backlog.backlog import Backlog
     from simulations.host import Host
 
 #: Three heartbeats of priority for the local region, one late heartbeat, and one poll.

@@ -18,7 +18,7 @@ from mesh.swarm.shares import weight
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
-    from mesh.worknode.backlog import Backlog
+    from mesh.worknode.backlog.backlog import Backlog
     from simulations.host import Host
     from simulations.world import World
 
@@ -140,7 +140,7 @@ class SharesKept(Checker):
             return
         self._apart_since_s = self._apart_since_s or world.now_s
         keys = [other.signer.public for other in world.hosts]
-        left = backlog.ready(host.now.wall_ms, (backlog.region(task),))
+        left = backlog.search.ready(host.now.wall_ms, (backlog.region(task),))
         owners = (min((weight(key, other), key) for key in keys)[1] for other in left)
         self._has_run_out = self._has_run_out or host.signer.public not in owners
         is_noticed = world.now_s - self._apart_since_s >= _NOTICED_S

@@ -101,7 +101,7 @@ def _on_goal(it, cancellations):
         same = it.steps("work", about=work.about)
         is_missed = cancellations and not any(c.saw(step) for c in cancellations for step in same)
         is_rejected = any(work.about in step.about for step in it.steps("reject"))
-        is_shown = it.machine.tasks.parent(id_bytes(work.about)) == id_bytes(it.world.task)
+        is_shown = it.machine.tasks.links.parent(id_bytes(work.about)) == id_bytes(it.world.task)
         if (is_missed or is_rejected) and not (is_shown and it.flags(work.about)):
             yield "unwanted work below it is not flagged"
 

@@ -313,7 +313,7 @@ async def test_a_dependency_that_was_added_offline_follows_a_duplicate_to_its_or
     await scene.meet()
     assert ana.stage(late) == "waiting"
     await ana.call("done", node=original)
-    assert id_bytes(late) in set(ana.tasks.ready(ana.now().wall_ms))
+    assert id_bytes(late) in set(ana.tasks.search.ready(ana.now().wall_ms))
 
 
 @pytest.mark.parametrize("status", ["pending", "cancelled", "completed"])

@@ -192,7 +192,7 @@ class World:
 
     def _workable(self, machine):
         """Return the subtasks, checks and reverts that the task waits for, and that can go on."""
-        awaited = machine.tasks.prerequisites(id_bytes(self.task))
+        awaited = machine.tasks.links.prerequisites(id_bytes(self.task))
         awaited.sort(key=lambda task: machine.tasks.row(task).creation)
         return [id_text(it) for it in awaited if machine.stage(id_text(it)) == "ready"]
 
@@ -204,7 +204,9 @@ class World:
         for each in self.machines.values():
             each.memory.tick(STEP_MS)
         step = Step(what, frozenset(machine.knows), self.delivered(machine))
-        step.was_in_project = machine.tasks.parent(id_bytes(self.task)) == id_bytes(self.project)
+        step.was_in_project = machine.tasks.links.parent(id_bytes(self.task)) == id_bytes(
+            self.project
+        )
         step.was_done = machine.stage(self.task) == "done"
         if what == "reopen" and machine.stage(self.task) != "done":
             step.what = "requeue"

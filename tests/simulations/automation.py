@@ -16,7 +16,7 @@ from capability.ids import NodeKey
 from mesh.triggers.control import Controller, View
 from mesh.triggers.controllers import controllers_of
 from mesh.triggers.cron import CATCH_UP_MS
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from simulations.clock import WALL_MS_START
 from simulations.watch import Watcher
 

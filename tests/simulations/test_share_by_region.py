@@ -28,7 +28,7 @@ def test_each_region_finishes_its_own_tasks_while_all_are_apart(seed):
     world.partition(*({it.number for it in hosts if it.region == name} for name in regions))
     world.run(until_s=world.now_s + 220)
     for host in hosts:
-        ready = load.backlog(host).ready(host.now.wall_ms, (host.region,))
+        ready = load.backlog(host).search.ready(host.now.wall_ms, (host.region,))
         assert not list(ready)
     world.heal()
     assert world.run_until(lambda: load.makespan_s is not None, within_s=120)

@@ -82,7 +82,7 @@ def test_a_lost_machines_tasks_and_claims_wait_until_it_is_forgotten():
     run.wait(300)
     backlog = run.load.backlog(kept)
     assert backlog.claimed([lost.signer.public]) and not run.repeated
-    assert 5 < len(list(backlog.ready(kept.now.wall_ms))) < 25
+    assert 5 < len(list(backlog.search.ready(kept.now.wall_ms))) < 25
     run.swarm.checker.is_freed = True
     run.world.submit(kept, forget_write(kept.running.replica, lost.signer.public))
     assert run.finishes()

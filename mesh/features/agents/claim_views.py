@@ -268,7 +268,7 @@ def _optional_keys(context: Context, task_id: WorknodeId) -> _Optional:
     optional: _Optional = {"has_input": True} if has_input(replica, task_id) else {}
     if (part := part_of(replica.store, task_id)) is not None:
         optional["part_of"] = {"address": id_text(part.address), "number": part.number}
-    if (tenant := context.node.tasks.tenant_of(task_id)) is not None:
+    if (tenant := context.node.tasks.containers.tenant_of(task_id)) is not None:
         optional["tenant"] = title_of(replica, tenant)
     lock = register(replica, part.address if part else task_id, NS_PLAIN, LOCK)
     if isinstance(lock, str):

@@ -41,7 +41,11 @@ class RevokeResult(revoked_tasks.RevokeResult):
 async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
-    extent = extent_of(context, args) if context.node.tasks.schedules() else Extent(set(), set())
+    extent = (
+        extent_of(context, args)
+        if context.node.tasks.triggers.schedules()
+        else Extent(set(), set())
+    )
     stated = await _stated_within(context, extent)
     listed = [reference(context.node.replica, item) for item in stated]
     choice = args["schedules"]
@@ -67,7 +71,7 @@ def _refusal(listed: list[WorknodeRef]) -> UsageError:
 async def _stated_within(context: Context, extent: Extent) -> list[WorknodeId]:
     slices = TimeSlices(context.node)
     found = []
-    for item in sorted(context.node.tasks.schedules()):
+    for item in sorted(context.node.tasks.triggers.schedules()):
         replica = context.node.replica
         trigger = read_trigger(replica, item)
         if trigger is not None and trigger.scheduled_handler:

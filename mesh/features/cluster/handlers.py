@@ -245,7 +245,7 @@ def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
     """
     node = context.node
     authors = [row.author for row in node.replica.port.rows(LANE_DATA)]
-    hosts = (key for it in node.tasks.named_hosts().values() for key in it.among(authors))
+    hosts = (key for it in node.tasks.settings.named_hosts().values() for key in it.among(authors))
     label = context.labels()
     return [
         {

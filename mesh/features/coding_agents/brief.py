@@ -124,7 +124,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         for child in store.siblings(task_id)
         if kind_of(store, child) in CLAIMABLE and not checked_task(store, child)
     )
-    needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
+    needs = [*filter(store.exists, sorted(backlog.links.needs(task_id))), *subtasks]
     views = context.views()
     accepts = Trust.filter(context, trust)
     return {

@@ -183,7 +183,7 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
             row = backlog.row(task)
             if row is None or not row.is_task or not row.is_open or row.holder is not None:
                 continue
-            obstacle = backlog.obstacle(task, now_ms) if context.can_see(task) else None
+            obstacle = backlog.waits.obstacle(task, now_ms) if context.can_see(task) else None
             if obstacle is not None and not obstacle.may_claim and len(blocked) < RECORDS_MAX:
                 why = describe_obstacle(replica, obstacle)
                 blocked.append({**reference(replica, task), "why": why})

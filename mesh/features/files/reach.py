@@ -70,7 +70,7 @@ def out_of_reach(node: Node, item: WorknodeId) -> FileRecord | None:
 def file_obstacle(context: Context, task: WorknodeId) -> Obstacle | None:
     """Return why a task under `share_by=region` waits, if one of its files is out of reach."""
     node = context.node
-    if not (context.is_running and node.tasks.is_shared_by_region(task)):
+    if not (context.is_running and node.tasks.settings.is_shared_by_region(task)):
         return None
     for item in lineage(node.replica.store, task):
         if (record := out_of_reach(node, item)) is not None:

@@ -74,7 +74,7 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
     if not is_archived(store, record.id):
         if row is None or not row.is_task or (row.is_open and not has_failed):
             return None
-        if any(_is_waiting(node, other) for other in backlog.needed_by(record.owner)):
+        if any(_is_waiting(node, other) for other in backlog.links.needed_by(record.owner)):
             return None
     # The period starts with the last change to the task, or when something above it was archived.
     archived = [

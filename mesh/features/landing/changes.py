@@ -139,7 +139,9 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
     earlier_layers = layers_of(context, task_id)
     landed = commit_in(mapping_at(replica, task_id, LANDED).get("merged"))
     stacked = {layer.task for layer in layers}
-    awaited = (it for it in context.node.tasks.prerequisites(task_id) if id_text(it) not in stacked)
+    awaited = (
+        it for it in context.node.tasks.links.prerequisites(task_id) if id_text(it) not in stacked
+    )
     return {
         "branch": branch,
         "recorded_branch": recorded,
@@ -171,7 +173,7 @@ def _is_refused(context: Context, task_id: WorknodeId) -> bool:
 def _stack(context: Context, task_id: WorknodeId, target: str | None) -> Iterator[Prerequisite]:
     """Yield the unfinished prerequisites that wait to land on *target*."""
     replica = context.node.replica
-    for other in context.node.tasks.prerequisites(task_id):
+    for other in context.node.tasks.links.prerequisites(task_id):
         if commit := commit_in(stackable_commit(context, other, target)):
             change = change_of(replica, other)
             yield {
@@ -199,7 +201,9 @@ def _prerequisites(
     store = replica.store
     backlog.refresh()
     path = lineage(store, task_id)
-    queue = deque([*(dependency for above in path for dependency in sorted(backlog.needs(above)))])
+    queue = deque(
+        [*(dependency for above in path for dependency in sorted(backlog.links.needs(above)))]
+    )
     queue.extend(store.siblings(task_id))
     seen = set(path)
     while queue and len(seen) < SEARCHED_MAX:
@@ -215,10 +219,10 @@ def _prerequisites(
             or not is_done
             or not is_same_repository(change["repository"], repository)
         ):
-            queue.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
+            queue.extend([*sorted(backlog.links.needs(other)), *store.siblings(other)])
             continue
         if target is not None and landing is None:
-            queue.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
+            queue.extend([*sorted(backlog.links.needs(other)), *store.siblings(other)])
         yield {
             **reference(replica, other),
             "commit": (landing or change)["commit"],

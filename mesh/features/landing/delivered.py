@@ -68,7 +68,7 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
     node = context.node
     document = delivery.document
     now_ms = node.now().wall_ms
-    awaited = node.tasks.prerequisites(task_id)
+    awaited = node.tasks.links.prerequisites(task_id)
     stages = {id_text(other): node.tasks.stage(other, now_ms) for other in awaited}
     after = {other for other, stage in stages.items() if stage in {Stage.REVIEW, Stage.LANDING}}
     # Without this, it might land on a target from which its prerequisite has been taken.

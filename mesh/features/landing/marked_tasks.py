@@ -53,7 +53,7 @@ class MarkedTasks:
         store = self.node.replica.store
         self._marked = set(filter(self._is_open, self._marked))
         in_tree = (task for task in self._marked if not is_archived(store, task))
-        return sorted(in_tree, key=lambda task: (backlog.urgency(task), task))
+        return sorted(in_tree, key=lambda task: (backlog.order.urgency(task), task))
 
     def _is_open(self, task: WorknodeId) -> bool:
         row = self.node.tasks.row(task)

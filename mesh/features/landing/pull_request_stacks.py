@@ -185,7 +185,9 @@ class Stacks:
             named = {layer.task for layer in layers_of(self.context, task_id)}
         else:
             named = set(delivered_change(self.context, task_id, delivery)["after"])
-        after = [other for other in node.tasks.prerequisites(task_id) if id_text(other) in named]
+        after = [
+            other for other in node.tasks.links.prerequisites(task_id) if id_text(other) in named
+        ]
         has_delivery = is_proposed(replica, task_id, delivery)
         state = record and record["state"]
         if is_empty(replica, task_id, delivery) or (has_delivery and state == "merged"):

@@ -173,7 +173,7 @@ class QueueIndex:
     def _passes_on(self, item: WorknodeId) -> object:
         backlog = self._node.tasks
         row = backlog.row(item)
-        return backlog.parent(item), row and (row.stops, row.needs)
+        return backlog.links.parent(item), row and (row.stops, row.needs)
 
     def _add(self, task: WorknodeId) -> None:
         node = self._node
@@ -182,7 +182,7 @@ class QueueIndex:
         delivery = current_delivery(node.replica, task)
         rank = backlog.priority(task), delivery.hlc if delivery else 0, task
         above = tuple(ancestors_of(replica.store, task))
-        related = (*above, *backlog.prerequisites(task))
+        related = (*above, *backlog.links.prerequisites(task))
         is_in_tree = backlog.stage(task, node.now().wall_ms) is Stage.LANDING
         if (lane := lane_of(replica, task) if is_in_tree else None) is not None:
             self.changes[lane.branch] += 1

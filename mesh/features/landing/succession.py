@@ -187,7 +187,7 @@ class Succession:
         replica = self.context.node.replica
         store = replica.store
         ruled = []
-        for item in self.context.node.tasks.with_rules():
+        for item in self.context.node.tasks.settings.with_rules():
             path = lineage(store, item)
             plan = plan_at(replica, path[1]) if len(path) > 1 else None
             links = (read_fields(replica, at).register(NS_PLAIN, REPOSITORY) for at in path)

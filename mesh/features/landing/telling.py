@@ -86,7 +86,7 @@ def _below(context: Context, parent: WorknodeId, *, is_now: bool) -> list[str]:
     """Say what comes of a person's message in the open tasks below *parent*, by outcome."""
     replica = context.node.replica
     by_text = defaultdict[str, list[WorknodeId]](list)
-    for task in filter(context.can_see, sorted(context.node.tasks.subtree(parent))):
+    for task in filter(context.can_see, sorted(context.node.tasks.links.subtree(parent))):
         if _has_ended(context, task) or checked_task(replica.store, task):
             continue
         holder = replica.store.task_state(task).holder

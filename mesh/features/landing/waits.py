@@ -92,11 +92,11 @@ def troubled(context: Context) -> list[WorknodeId]:
     backlog = context.node.tasks
     found, groups = QueueIndex.of(context.node).alike()
     for group in groups:
-        oldest = next((task for task in group if not backlog.prerequisites(task)), None)
+        oldest = next((task for task in group if not backlog.links.prerequisites(task)), None)
         wait = oldest and wait_of(context, oldest)
         if not wait or wait["code"] != "queued":
             found += group
-    return sorted(found, key=lambda task: (backlog.urgency(task), task))
+    return sorted(found, key=lambda task: (backlog.order.urgency(task), task))
 
 
 def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wait) -> Wait:

@@ -197,7 +197,7 @@ def _activity_of(context: Context, survey: Survey, task: WorknodeId) -> Activity
         return Activity.IDLE
     if stage in {Stage.REVIEW, Stage.LANDING}:
         # What it waits for, such as its check, is busy in its place.
-        is_moving = code != "suspended" and not node.tasks.prerequisites(task)
+        is_moving = code != "suspended" and not node.tasks.links.prerequisites(task)
         is_moving = is_moving and not survey.needs_person(task)
     else:
         is_moving = stage is Stage.WAITING and 0 < row.retry_ms - now_ms < LASTING_MS

@@ -90,7 +90,7 @@ class _Budgets:
         # or have a budget of their own can get another answer than that parent.
         is_special = store.worknodes[task].steps or row.has_budget or checked_task(store, task)
         subject = task if is_special or row.parent is None else row.parent
-        if self.context.node.tasks.is_tenant(subject):
+        if self.context.node.tasks.containers.is_tenant(subject):
             # A tenant at its own budget has no ready tasks, so only the budgets above it matter.
             subject = store.parent(subject) or subject
         if subject not in self._is_over:
@@ -100,7 +100,7 @@ class _Budgets:
 
 def _add_tasks(context: Context, metrics: SwarmMetrics, columns: dict[WorknodeId, Column]) -> None:
     node = context.node
-    budgets = _Budgets(context) if node.tasks.budgeted() else None
+    budgets = _Budgets(context) if node.tasks.settings.budgeted() else None
     labels = node.services.get(SwarmLabels)
     now_ms = node.now().wall_ms
     times = node.services.get(RunTimes)

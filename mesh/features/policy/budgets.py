@@ -283,7 +283,7 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
         if budget_registers.settings_of(store, subtree) and not is_archived(store, subtree):
             budgets += (_whole_view(context, it) for it in _visible_spending(context, subtree)[:1])
         await slices.next()
-    for swarm in context.node.tasks.with_tenants():
+    for swarm in context.node.tasks.containers.with_tenants():
         budgets += _of_each_tenant(context, swarm)
     return budgets
 
@@ -316,14 +316,14 @@ def hard_budgets_around(context: Context, root: WorknodeId) -> list[BudgetView]:
     store = context.node.replica.store
     backlog = context.node.tasks
     items = hard_budgets(context.node)
-    own = backlog.tenant_of(root)
+    own = backlog.containers.tenant_of(root)
     if own is not None and own not in items and (it := budget_of(store, own)) and it.is_hard:
         items.append(own)
     return [
         budgets_on(context, item)[0]
         for item in filter(context.can_see, items)
         if is_within(store, root, item)
-        or (is_within(store, item, root) and backlog.tenant_of(item) == own)
+        or (is_within(store, item, root) and backlog.containers.tenant_of(item) == own)
     ]
 
 

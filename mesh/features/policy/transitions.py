@@ -343,7 +343,10 @@ def _has_tasks(context: Context, target: WorknodeId) -> bool:
     store = node.replica.store
     archived = (item for item in store.tree.family(TRASH) if target in lineage(store, item))
     for top in chain([target], archived):
-        if any(kind_of(store, item) in CLAIMABLE for item in chain([top], node.tasks.subtree(top))):
+        if any(
+            kind_of(store, item) in CLAIMABLE
+            for item in chain([top], node.tasks.links.subtree(top))
+        ):
             return True
     return any(PrunedSpending.of(node).used(target, -1))
 

@@ -110,7 +110,7 @@ def _has_needed_rest(node: Node, item: WorknodeId) -> bool:
     tasks = node.tasks
     if (rest := tasks.rest_of(item, node.now().wall_ms)) is None:
         return False
-    return rest.kind is not Left.RUN or tasks.has_lock(item)
+    return rest.kind is not Left.RUN or tasks.locks.has_lock(item)
 
 
 def _awaits_on_failure(node: Node, item: WorknodeId) -> bool:

@@ -35,7 +35,7 @@ from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode import stops
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
@@ -209,20 +209,20 @@ def _columns(
     """Group open tasks into kanban columns, each task with its sort key. Cost: µs per task."""
     names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []))
     columns: dict[str, list[_SortableTask]] = {name: [] for name in names}
-    ready = set(backlog.ready(now_ms))
+    ready = set(backlog.search.ready(now_ms))
     for task_id, own_row in rows.items():
         current = backlog.current(task_id)
         row = backlog.row(current) or own_row
         if current in ready:
-            columns["ready"].append((backlog.urgency(task_id), task_id))
+            columns["ready"].append((backlog.order.urgency(task_id), task_id))
         elif has_review and row.parked in {Stage.REVIEW, Stage.LANDING}:
             columns["review"].append((row.ended_ms, task_id))
         elif row.holder is not None:
             columns["claimed"].append((milliseconds(row.holder.hlc), task_id))
         elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
-            columns["waiting"].append((backlog.urgency(task_id), task_id))
+            columns["waiting"].append((backlog.order.urgency(task_id), task_id))
         else:
-            obstacle = backlog.obstacle(current, now_ms)
+            obstacle = backlog.waits.obstacle(current, now_ms)
             name = "stuck" if column_of(obstacle) == "stuck" else "waiting"
             # A task marked as started by hand is being worked on, and needs no attention.
             name = "claimed" if obstacle is not None and obstacle.is_marked else name
@@ -236,7 +236,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     current = backlog.current(task_id)
     row = backlog.row(current)
     state = replica.store.task_state(current)
-    parent = backlog.parent(task_id)
+    parent = backlog.links.parent(task_id)
     assert row is not None, "a task is never removed"
     holder = state.holder
     result = state.result
@@ -245,7 +245,9 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         claim = claim_for_result(replica, current, result)
     reader = read_fields(replica, task_id)
     obstacle = (
-        None if holder or not row.is_open else backlog.obstacle(current, context.node.now().wall_ms)
+        None
+        if holder or not row.is_open
+        else backlog.waits.obstacle(current, context.node.now().wall_ms)
     )
     return {
         "id": id_text(task_id),

@@ -131,7 +131,7 @@ def _prerequisites(context: Context, task: WorknodeId, row: Row) -> dict[Worknod
     store = context.node.replica.store
     return {
         other: other_row
-        for other in backlog.needs(task) - row.waived
+        for other in backlog.links.needs(task) - row.waived
         if (other_row := backlog.row(other)) is not None and not is_archived(store, other)
     }
 

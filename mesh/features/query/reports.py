@@ -176,7 +176,7 @@ class _Totals:
 
     def _stage(self, task: WorknodeId) -> Stage | None:
         node = self.context.node
-        if (swarm := node.tasks.queued_plainly_in(task)) is None:
+        if (swarm := node.tasks.waits.queued_plainly_in(task)) is None:
             return node.tasks.stage(task, node.now().wall_ms)
         if swarm not in self._queued_stages:
             self._queued_stages[swarm] = node.tasks.stage(task, node.now().wall_ms)

@@ -60,6 +60,6 @@ def stage_filter(context: Context, words: Iterable[str]) -> Callable[[WorknodeId
         stage = node.tasks.stage(item, now_ms)
         if stage in stages or not columns or stage not in _OPEN:
             return stage in stages
-        return column_of(node.tasks.obstacle(item, now_ms)) in columns
+        return column_of(node.tasks.waits.obstacle(item, now_ms)) in columns
 
     return matches

@@ -5,7 +5,7 @@ from __future__ import annotations
 from capability.ids import WorknodeId
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.task import Row
 
 
@@ -15,10 +15,10 @@ def open_tasks_within(backlog: Backlog, root: WorknodeId) -> list[WorknodeId]:
         return backlog.open(with_parts=False)
     if not backlog.store.is_in_tree(root):
         return []
-    tasks = list(backlog.open_below(root))
+    tasks = list(backlog.links.open_below(root))
     if (own := backlog.row(root)) and own.is_task and own.is_open and own.part is None:
         tasks.append(root)
-    return sorted(tasks, key=backlog.urgency)
+    return sorted(tasks, key=backlog.order.urgency)
 
 
 async def open_tasks_under(context: Context, root: WorknodeId) -> dict[WorknodeId, Row]:

@@ -109,10 +109,10 @@ def _remedy(context: Context, task: WorknodeId) -> str:
     """Name the setting that would have kept a partition from repeating the steps of *task*."""
     replica = context.node.replica
     above = lineage(replica.store, task)[1:]
-    if context.node.tasks.hosts_of(above) is not None:
+    if context.node.tasks.settings.hosts_of(above) is not None:
         return f"steps ran twice {DESPITE_MAJORITY}"
-    if context.node.tasks.shared_since_ms(above) is not None:
-        is_by_region = context.node.tasks.is_shared_by_region(task)
+    if context.node.tasks.settings.shared_since_ms(above) is not None:
+        is_by_region = context.node.tasks.settings.is_shared_by_region(task)
         return f"steps ran twice {DESPITE_SHARE_BY_REGION if is_by_region else DESPITE_SHARE}"
     swarm = next((it for it in above if kind_of(replica.store, it) == "swarm"), None)
     name = "SWARM" if swarm is None else short_id(replica, swarm)

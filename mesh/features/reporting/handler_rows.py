@@ -33,7 +33,7 @@ async def handler_rows(context: Context, root: WorknodeId) -> list[HandlerRow]:
     await refresh_backlog(node, slices)
     now_ms = node.now().wall_ms
     rows: dict[str, HandlerRow] = {}
-    for task in list(node.tasks.open_below(root)):
+    for task in list(node.tasks.links.open_below(root)):
         own = node.tasks.row(task)
         current = node.tasks.row(node.tasks.current(task)) if own and own.handler else None
         if own is None or current is None:

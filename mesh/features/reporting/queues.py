@@ -93,7 +93,7 @@ async def _queue(context: Context, key: _Key, tasks: list[WorknodeId]) -> Queue:
         wait = None if found is None else found.wait
         named = reference(replica, task)
         pull = pull_request_of(replica, task)
-        after = list(map(id_text, context.node.tasks.prerequisites(task)))
+        after = list(map(id_text, context.node.tasks.links.prerequisites(task)))
         items.append(
             {**named, "after": after, "is_repair": repairs, "wait": wait, "pull_request": pull}
         )

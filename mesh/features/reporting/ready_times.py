@@ -18,9 +18,9 @@ def ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
     messages = messages_of(node.replica, task).values() if events else ()
     # A tenant's task counts as ready only since the tenant's latest turn. Its wait behind the same
     # tenant's earlier tasks is no delay of the workers.
-    tenant = node.tasks.tenant_of(task)
+    tenant = node.tasks.containers.tenant_of(task)
     times_ms = (
-        0 if tenant is None else milliseconds(node.tasks.tenant_queues.claimed_hlc(tenant)),
+        0 if tenant is None else milliseconds(node.tasks.order.tenant_queues.claimed_hlc(tenant)),
         *(row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms),
         *(other.ended_ms for other in needed),
         *(milliseconds(step.hlc) for step in events),

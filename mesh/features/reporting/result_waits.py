@@ -111,13 +111,13 @@ class _Explainer:
     def group(self, task: WorknodeId) -> object:
         """Return a key that is equal for tasks which wait for the same thing."""
         backlog = self._node.tasks
-        obstacle = backlog.obstacle(task, self._now_ms)
+        obstacle = backlog.waits.obstacle(task, self._now_ms)
         apart = self._waits.apart(task)
         held_by = obstacle and (obstacle.reason, obstacle.on)
-        return backlog.parent(task), held_by, apart and apart.subject
+        return backlog.links.parent(task), held_by, apart and apart.subject
 
     def is_suspended(self, task: WorknodeId) -> bool:
-        obstacle = self._node.tasks.obstacle(task, self._now_ms)
+        obstacle = self._node.tasks.waits.obstacle(task, self._now_ms)
         return obstacle is not None and obstacle.reason in {
             WaitReason.SLEEPING,
             WaitReason.RECEIVING,
@@ -142,7 +142,7 @@ class _Explainer:
         found = [task]
         seen = {task}
         for waiting in found:
-            obstacle = backlog.obstacle(waiting, self._now_ms)
+            obstacle = backlog.waits.obstacle(waiting, self._now_ms)
             if obstacle and obstacle.reason in _BEHIND_OTHERS and len(found) < SEARCH_MAX:
                 found += [other for other in obstacle.on if other not in seen]
                 seen.update(obstacle.on)
@@ -163,7 +163,7 @@ class _Explainer:
             text = f"{short} is below {above} ({title_of(replica, stop.item)}), which is cancelled"
             return _cause(text, f"to go on: mesh reopen {above}", Stage.CANCELLED)
         found = self._waits.of(task)
-        obstacle = backlog.obstacle(task, self._now_ms)
+        obstacle = backlog.waits.obstacle(task, self._now_ms)
         if found is None:
             return self._without_worker(task) if stage is Stage.READY else _cause(f"{short} waits")
         wait = found.wait

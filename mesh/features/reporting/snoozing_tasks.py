@@ -54,7 +54,9 @@ def snoozing_tasks(context: Context) -> Iterator[Found]:
 def _swarm_of(context: Context, task: WorknodeId) -> WorknodeId:
     node = context.node
     swarm = swarm_above(node, task)
-    if node.tasks.is_tenant(swarm) and context.can_see(parent := node.tasks.parent(swarm) or swarm):
+    if node.tasks.containers.is_tenant(swarm) and context.can_see(
+        parent := node.tasks.links.parent(swarm) or swarm
+    ):
         return parent
     return swarm if context.can_see(swarm) else task
 

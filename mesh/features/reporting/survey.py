@@ -14,7 +14,7 @@ from mesh.features.reporting.waits import Found, Waits
 from mesh.features.tasks.goals.breakdown import proposing_goal
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, read_children, refresh_backlog
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.gates import checked_task
 from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.view import kind_of
@@ -31,7 +31,7 @@ def sample(
     kept = []
     counts = Counter[WorknodeId]()
     for task in tasks:
-        queued = backlog.tenant_queues.queued(task)
+        queued = backlog.order.tenant_queues.queued(task)
         row = backlog.indexed_row(task)
         # A task that has run may have a wait of its own, such as the limit for one task.
         if queued is not None and row is not None and not row.claimed_hlc:
@@ -87,7 +87,7 @@ class Survey:
         for task in todo:
             if found := survey.waits.of(task):
                 survey.found[task] = found
-            awaited = node.tasks.prerequisites(current_part(store, task))
+            awaited = node.tasks.links.prerequisites(current_part(store, task))
             if (
                 found
                 and found.wait["code"] == "breakdown"

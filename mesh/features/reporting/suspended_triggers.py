@@ -31,6 +31,8 @@ async def suspension_warnings(context: Context) -> list[str]:
         if why := why_suspended(context.node, trigger):
             texts.append(f"the {noun} {trigger.title!r:.60} is {why} {short_id(replica, item)}")
         # A customer whose own task holds its schedule back is no concern of the operator.
-        elif (why := why_held(context.node, trigger)) and not context.node.tasks.tenant_of(item):
+        elif (
+            why := why_held(context.node, trigger)
+        ) and not context.node.tasks.containers.tenant_of(item):
             texts.append(f"the {noun} {trigger.title!r:.60} is {why}")
     return texts

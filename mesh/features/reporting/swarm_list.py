@@ -34,15 +34,17 @@ async def swarms(context: Context, args: SwarmListArgs) -> list[ListedSwarm]:
     store = node.replica.store
     backlog = node.tasks
     root = context.subtree(args["under"])
-    own = backlog.tenant_of(root)
-    with_tenants = backlog.with_tenants()
-    outside = (it for it in backlog.swarms() if not backlog.is_tenant(it))
+    own = backlog.containers.tenant_of(root)
+    with_tenants = backlog.containers.with_tenants()
+    outside = (it for it in backlog.containers.swarms() if not backlog.containers.is_tenant(it))
     below = (it for it in outside if root in ancestors_of(store, it))
 
     def position(swarm: WorknodeId) -> list[bytes]:
         return [sibling_key(store, it) for it in reversed([swarm, *ancestors_of(store, swarm)])]
 
-    first = nsmallest(args["limit"], (it for it in below if backlog.tenant_of(it) == own), position)
+    first = nsmallest(
+        args["limit"], (it for it in below if backlog.containers.tenant_of(it) == own), position
+    )
     return [{**reference(node.replica, it), "has_tenants": it in with_tenants} for it in first]
 
 
@@ -53,7 +55,10 @@ async def tenants(context: Context, args: TenantListArgs) -> FoundTenants:
     swarm = context.subtree(args["under"])
     require_tenants(context, swarm)
     text = (args["text"] or "").strip()
-    rows = ((tenant, node.tasks.indexed_row(tenant)) for tenant in node.tasks.tenants_of(swarm))
+    rows = (
+        (tenant, node.tasks.indexed_row(tenant))
+        for tenant in node.tasks.containers.tenants_of(swarm)
+    )
     names = ((row.swarm_title or "", tenant) for tenant, row in rows if row)
     found = [(name, tenant) for name, tenant in names if text.casefold() in name.casefold()]
 

@@ -76,7 +76,7 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
     done = Where(f"state = {State.DONE} AND ended_ms >= ?", (since_ms,)) & NOT_INTERNAL
     done_count, latest = await latest_ended(index, root, done, READ_MAX)
     times_ms, rerun = _last_runs(index, [task for _, task in latest])
-    free = list(node.tasks.ready(now_ms, under=root))
+    free = list(node.tasks.search.ready(now_ms, under=root))
     ready = list(filterfalse(waits_for_tenant_budget(node), free))
     ready_ms = now_ms
     for task in ready:

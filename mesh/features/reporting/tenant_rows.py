@@ -62,7 +62,9 @@ async def tenant_rows(
     node = context.node
     slices = query_slices(node)
     await refresh_backlog(node, slices)
-    swarms = [it for it in node.tasks.with_tenants() if is_within(node.replica.store, it, root)]
+    swarms = [
+        it for it in node.tasks.containers.with_tenants() if is_within(node.replica.store, it, root)
+    ]
     used = used_between(node, since_ms - 1, until_ms) if swarms else {}
     costs = {item: amounts.by_unit()["cost_micros"] for item, amounts in used.items()}
     rows = []
@@ -75,8 +77,8 @@ async def tenant_rows(
 def _row(context: Context, swarm: WorknodeId, costs: Mapping[WorknodeId, int]) -> TenantsRow:
     node = context.node
     backlog = node.tasks
-    tenants = backlog.tenants_of(swarm)
-    open_counts = Counter(tenant for tenant in tenants for _ in backlog.open_below(tenant))
+    tenants = backlog.containers.tenants_of(swarm)
+    open_counts = Counter(tenant for tenant in tenants for _ in backlog.links.open_below(tenant))
     own_costs = +Counter({tenant: costs.get(tenant, 0) for tenant in tenants})
     at_budget = tenants_at_budget(node, swarm)
     paused = (key for _, it in workers_for(context, swarm) for key in it.status.paused_groups)
@@ -103,7 +105,7 @@ def _row(context: Context, swarm: WorknodeId, costs: Mapping[WorknodeId, int]) -
             {
                 **reference(node.replica, tenant),
                 "open": open_counts[tenant],
-                "running": backlog.running(tenant),
+                "running": backlog.slots.running(tenant),
                 "cost_usd": own_costs[tenant] / MICROS_PER_USD,
                 "wait": wait_of(context, tenant),
                 "is_failing": tenant in failing,

@@ -47,7 +47,12 @@ def role(context: Context, item: WorknodeId) -> Role:
     backlog = context.node.tasks
     replica = context.node.replica
     if tenancy := tenancy_of(replica.store, item):
-        return {"tenants": {"count": len(backlog.tenants_of(item)), "running_max": tenancy.running}}
+        return {
+            "tenants": {
+                "count": len(backlog.containers.tenants_of(item)),
+                "running_max": tenancy.running,
+            }
+        }
     tenant = tenant_of(replica.store, item)
     return {} if tenant is None else {"tenant": title_of(replica, tenant)}
 
@@ -61,8 +66,8 @@ async def show(context: Context, args: TenantShowArgs) -> TenantView:
     return {
         **context.response(tenant),
         **costs,
-        "running": node.tasks.running(tenant),
-        "running_max": node.tasks.slots(tenant),
+        "running": node.tasks.slots.running(tenant),
+        "running_max": node.tasks.slots.of(tenant),
         "wait": wait,
         "why": wait["message"] if wait else None,
     }
@@ -86,7 +91,7 @@ def wait_of(context: Context, tenant: WorknodeId) -> TenantWait | None:
         if rate.subtree == tenant:
             return TenantWait(code="rate", message=f"it has reached its rate of {rate_text(rate)}")
         return TenantWait(code="swarm_rate", message="a rate above it is reached")
-    if tenant in node.tasks.full():
-        message = f"it is running as many tasks as it may: {node.tasks.slots(tenant)}"
+    if tenant in node.tasks.slots.full():
+        message = f"it is running as many tasks as it may: {node.tasks.slots.of(tenant)}"
         return TenantWait(code="running", message=message)
     return None

@@ -25,7 +25,7 @@ from mesh.features.runs.worker_list import WorkerView, workers_for
 from mesh.features.tasks.claiming.tenant_rests import rest_if_at_limit
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
-from mesh.worknode.backlog import Shortcuts
+from mesh.worknode.backlog.search import Shortcuts
 from mesh.worknode.names import WorknodeRef, path_of, reference
 from mesh.worknode.text import id_text, iso
 
@@ -82,7 +82,7 @@ def frozen_alerts(context: Context) -> Iterator[Found]:
     """Yield the frozen workers of the swarms with `alert_after`. Cost: O(1) without one."""
     workers = {
         f"{worker['node_id']} {worker['name']}": worker
-        for swarm in context.node.tasks.watched()
+        for swarm in context.node.tasks.settings.watched()
         for worker in frozen_workers(context, swarm)
     }
     for subject, worker in workers.items():
@@ -105,7 +105,9 @@ def outage_alerts(context: Context) -> Iterator[Found]:
     outages = node.services.get(_Outages)
     # The times are the node's, and must not depend on what the caller may see.
     takers = Takers(Context(node, is_running=context.is_running))
-    unserved = [swarm for swarm in node.tasks.watched() if _is_unserved(context, takers, swarm)]
+    unserved = [
+        swarm for swarm in node.tasks.settings.watched() if _is_unserved(context, takers, swarm)
+    ]
     outages.began = {swarm: outages.began.get(swarm, now) for swarm in unserved}
     for swarm, began in outages.began.items():
         row = node.tasks.row(swarm)
@@ -121,7 +123,7 @@ def _is_unserved(context: Context, takers: Takers, swarm: WorknodeId) -> bool:
     node = context.node
     # Skip the tenants at their limits, since a worker could not start their tasks either.
     shortcuts = Shortcuts(is_barred=partial(rest_if_at_limit, node), skips_resting=True)
-    ready = node.tasks.ready(node.now().wall_ms, under=swarm, shortcuts=shortcuts)
+    ready = node.tasks.search.ready(node.now().wall_ms, under=swarm, shortcuts=shortcuts)
     ready = islice(ready, LOOKED_AT_MAX)
     unassigned = [task for task in ready if not assignees(node.replica, task)]
     return any(takers.refusals(task) is not None for task in unassigned)

@@ -36,7 +36,7 @@ class BudgetRounds:
         due = {*self._remaining[-IDLE_PER_PASS:]}
         del self._remaining[-IDLE_PER_PASS:]
         if due:
-            due.update(node.tasks.budgeted_in_use(), store.notable(self._feed.changed))
+            due.update(node.tasks.settings.budgeted_in_use(), store.notable(self._feed.changed))
         self._feed.changed.clear()
         with one_reading():
             for item in sorted(due):

@@ -57,7 +57,7 @@ def is_task_due(context: Context, task_filter: TaskFilter) -> bool:
 
 
 def _due_tasks(node: Node) -> Iterator[Effect]:
-    for item in list(node.tasks.schedules()):
+    for item in list(node.tasks.triggers.schedules()):
         trigger = read_trigger(node.replica, item)
         if trigger is None or trigger.type != "cron" or not creates_tasks(trigger):
             continue

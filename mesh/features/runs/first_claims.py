@@ -64,8 +64,8 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
         own = weight(node.node_key, event.node)
         is_ahead = all(own < weight(rival, event.node) for rival in rivals)
     now_ms = node.now().wall_ms
-    if not is_ahead or node.tasks.obstacle(event.node, now_ms) is not None:
+    if not is_ahead or node.tasks.waits.obstacle(event.node, now_ms) is not None:
         return False
     # With many ready tasks, every node is first for one, and all would claim at the same moment. So
     # no node skips its wait then.
-    return not any(islice(node.tasks.ready(now_ms), _QUIET_TASKS_MAX, None))
+    return not any(islice(node.tasks.search.ready(now_ms), _QUIET_TASKS_MAX, None))

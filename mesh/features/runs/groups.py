@@ -32,7 +32,7 @@ def swarm_above(node: Node, task: WorknodeId) -> WorknodeId:
     """Return a task's tenant, or else its nearest swarm, or else the root."""
     store = node.replica.store
     swarms = (item for item in ancestors_of(store, task) if is_swarm(store, item))
-    return node.tasks.tenant_of(task) or next(swarms, store.root)
+    return node.tasks.containers.tenant_of(task) or next(swarms, store.root)
 
 
 def handler_of(node: Node, task: WorknodeId) -> str:
@@ -54,7 +54,7 @@ def keys_of(node: Node, task: WorknodeId) -> set[str]:
 
 
 def _parent_of_tenant(node: Node, swarm: WorknodeId) -> WorknodeId | None:
-    return node.replica.store.parent(swarm) if node.tasks.is_tenant(swarm) else None
+    return node.replica.store.parent(swarm) if node.tasks.containers.is_tenant(swarm) else None
 
 
 def group_view(node: Node, task: WorknodeId) -> GroupView:
@@ -117,7 +117,7 @@ class GroupChoice:
         whole = (swarm_in(key) for key in self.skipped if not split_key(key)[1])
         if swarms := frozenset(filter(None, whole)):
             # Skipping a swarm's own tasks must not skip its tenants.
-            swarms = swarms.difference(context.node.tasks.with_tenants())
+            swarms = swarms.difference(context.node.tasks.containers.with_tenants())
         only = None if self.only is None else swarm_in(self.only)
         named = ((swarm_in(key), split_key(key)[1]) for key in self.skipped)
         handlers = frozenset((swarm, handler) for swarm, handler in named if swarm and handler)

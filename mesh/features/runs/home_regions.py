@@ -54,7 +54,7 @@ def left_to_their_regions(context: Context) -> set[WorknodeId]:
     node = context.node
     now_ms = node.now().mono_ms
     notes = node.services.get(_Notes)
-    regions = set(node.tasks.regions()) - {"", node.beats.region}
+    regions = set(node.tasks.order.regions()) - {"", node.beats.region}
     if notes.read_at != (moment := (now_ms // _FRESH_MS, regions)):
         notes.read_at = moment
         notes.workers = list(_idle_workers(context, regions))
@@ -84,7 +84,7 @@ def _idle_workers(context: Context, regions: Collection[str]) -> Iterator[_IdleW
 def _served_by(context: Context, worker: _IdleWorker) -> Iterator[WorknodeId]:
     """Yield the ready tasks of a worker's region and subtree for which it has the skills."""
     backlog = context.node.tasks
-    ready = backlog.ready(context.node.now().wall_ms, (worker.region,), under=worker.subtree)
+    ready = backlog.search.ready(context.node.now().wall_ms, (worker.region,), under=worker.subtree)
     for task in islice(ready, _SEARCHED_MAX):
         row = backlog.row(task)
         if row is not None and (worker.skills is None or row.skills <= worker.skills):

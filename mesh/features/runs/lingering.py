@@ -110,7 +110,7 @@ def _is_held_back(context: Context, task: WorknodeId) -> bool:
     now_ms = node.now().wall_ms
     return (
         node.tasks.barrier(task, stops.OFFER) is not None
-        or node.tasks.held_back(task, now_ms) is not None
+        or node.tasks.waits.held_back(task, now_ms) is not None
         or deferral_ms(node.replica.store.worknodes[task]) > now_ms
         or over_budget(context, task) is not None
         or ReachedRates(context).obstacle(task) is not None

@@ -25,7 +25,9 @@ def _may_be_awaited(node: Node, task: WorknodeId) -> bool:
     """Whether anything may wait for the end of a task's runs. Other tasks are spared the writes."""
     address = address_of(node.replica.store, task)
     row = node.tasks.row(address)
-    if row is not None and (row.lock or row.named_handler or node.tasks.tenant_of(address)):
+    if row is not None and (
+        row.lock or row.named_handler or node.tasks.containers.tenant_of(address)
+    ):
         return True
     return node.tasks.is_rested_on(address)
 

@@ -80,7 +80,7 @@ def _slow_steps(node: Node, worker: ListedWorker) -> tuple[RunningStep, ...]:
 
     slow_ms = node.now().wall_ms - SLOW_STEP_MS
     slow = [step for step in worker.status.steps if step.since_ms <= slow_ms]
-    watched = set(node.tasks.watched()) if slow else set()
+    watched = set(node.tasks.settings.watched()) if slow else set()
     return tuple(filter(is_watched, slow))[:_SLOW_STEPS_MAX]
 
 

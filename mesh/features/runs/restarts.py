@@ -94,8 +94,8 @@ def _restart_writes(
 def _awaiting_writes(context: Context, place: Part) -> Iterator[Write]:
     """Let the next part wait for the open subtasks of this one, as its next run would have."""
     backlog = context.node.tasks
-    awaited = backlog.prerequisites(place.id) if place.number else []
-    subtasks = [it for it in awaited if backlog.parent(it) == place.id]
+    awaited = backlog.links.prerequisites(place.id) if place.number else []
+    subtasks = [it for it in awaited if backlog.links.parent(it) == place.id]
     if len(subtasks) > AWAITED_MAX:
         raise Precondition(
             f"the task has {len(subtasks):,} open subtasks, and can restart with at most "

@@ -30,7 +30,7 @@ class SwarmLabels:
 
     def update(self, node: Node, served: Iterable[WorknodeId]) -> None:
         """Name the swarms with `alert_after`, and those in *served*."""
-        wanted = dict.fromkeys([*node.tasks.watched(), *served])
+        wanted = dict.fromkeys([*node.tasks.settings.watched(), *served])
         named = [item for item, label in self.by_item.items() if label != OTHER]
         # A swarm that is in use keeps its label. An unused one loses it if a new swarm needs room.
         ranked = dict.fromkeys([*(it for it in named if it in wanted), *wanted, *named])

@@ -77,7 +77,7 @@ async def listing(context: Context, args: WorkerListArgs) -> list[WorkerView]:
 
 def all_workers(context: Context, root: WorknodeId) -> list[WorkerView]:
     """Return the workers that may take tasks below *root*. Cost: O(workers + their claims)."""
-    tenant = context.node.tasks.tenant_of(root)
+    tenant = context.node.tasks.containers.tenant_of(root)
     return [machine.view(worker, tenant) for machine, worker in workers_for(context, root)]
 
 

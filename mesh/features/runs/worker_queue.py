@@ -389,7 +389,7 @@ class _Waiter:
             and not (is_detected(own) and is_detected(waiter.context.session))
         ]
         under = self.context.subtree(self.args["under"]) if others and self.args["under"] else None
-        if others and any(node.tasks.ready(node.now().wall_ms, under=under)):
+        if others and any(node.tasks.search.ready(node.now().wall_ms, under=under)):
             for waiter in others:
                 waiter._sleep.cancel()  # noqa: SLF001 - of the same class
 
@@ -469,14 +469,14 @@ class _Waiter:
         if self.loop is None or self.args["until_empty"]:
             return False
         await refresh_backlog(node, TimeSlices(node))
-        return not node.tasks.offered_max(node.node_key)
+        return not node.tasks.order.offered_max(node.node_key)
 
     def _empty_subtree(self) -> WorknodeId | None:
         """Return this worker's subtree if that has no open task, and the worker waits for one."""
         if self._events is None or not self.args["under"] or self.args["until_empty"]:
             return None
         under = self.context.subtree(self.args["under"])
-        return None if self.context.node.tasks.open_count(under) else under
+        return None if self.context.node.tasks.links.open_count(under) else under
 
 
 def _is_only_a_step(event: Event | Reset) -> bool:
@@ -520,8 +520,8 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
             return False
     # Thousands of tasks may sleep for days, so do not count them at each poll.
     now_ms = context.node.now().wall_ms
-    for task in filter(selects, tuple(backlog.sleeping())):
-        if column_of(backlog.obstacle(task, now_ms)) == "later":
+    for task in filter(selects, tuple(backlog.order.sleeping())):
+        if column_of(backlog.waits.obstacle(task, now_ms)) == "later":
             return False
     if any(offered(context, evolve(task_filter, includes_later=True))):
         return False

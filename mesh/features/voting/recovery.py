@@ -237,7 +237,7 @@ def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -
     for child in replica.store.siblings(task):
         if kind_of(replica.store, child) in CLAIMABLE | {"plan"}:
             yield Move(child, successor)
-    for dependant in backlog.needed_by(task):
+    for dependant in backlog.links.needed_by(task):
         row = backlog.row(dependant)
         if row is None:
             continue

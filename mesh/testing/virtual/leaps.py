@@ -151,7 +151,7 @@ def _ends_of_waits(context: Context, takers: Takers, task: WorknodeId) -> Iterat
     claim = node.replica.store.task_state(task).holder
     if claim is not None and not is_lease_expired(context, task):
         yield _end_of_claim(node, task, claim)
-    elif claim is None and (obstacle := node.tasks.obstacle(task, node.now().wall_ms)):
+    elif claim is None and (obstacle := node.tasks.waits.obstacle(task, node.now().wall_ms)):
         yield _end_of_wait(node, task, obstacle)
     else:
         yield from (_end_of_wait(node, task, it) for it in takers.own_obstacles(task))

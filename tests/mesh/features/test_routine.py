@@ -15,7 +15,7 @@ from mesh.features.index.items import ItemReader
 from mesh.features.tasks.finishing import reconciler
 from mesh.replica.enforcement import Enforcement
 from mesh.worknode import routine
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.text import id_bytes
 from simulations.checkers.caches import wrongly_routine
 from simulations.run import Plan, simulate
@@ -57,7 +57,7 @@ def answers(replica, now_ms):
         record.routine = None
     backlog = Backlog(replica.store, now_ms, Enforcement(replica))
     reader = ItemReader(replica)
-    ready = list(backlog.ready(now_ms))
+    ready = list(backlog.search.ready(now_ms))
     # That column says whether a task is routine.
     items = {it: evolve(reader.read(it), may_be_held=False) for it in records}
     return ready, backlog.claimed(), {it: (backlog.row(it), items[it]) for it in records}

@@ -64,7 +64,10 @@ async def test_a_value_that_is_no_setting_is_stored_with_a_warning(tmp_path, nam
         assert name in warning and "without effect" in warning
         for swarm in (created, updated):
             assert (await anna.do("show", node=swarm))["fields"][name] == value
-        assert anna.node.tasks.watched() == [] and not anna.node.tasks.has_shares_by_region()
+        assert (
+            anna.node.tasks.settings.watched() == []
+            and not anna.node.tasks.settings.has_shares_by_region()
+        )
 
 
 async def test_such_a_value_can_be_searched_for_and_added_to(tmp_path):
@@ -75,7 +78,7 @@ async def test_such_a_value_can_be_searched_for_and_added_to(tmp_path):
         updated = await anna.do("update", node=swarm, add={"alert_after": "lunch"})
         assert updated["fields"]["alert_after"] == ["lunch"]
         await anna.do("update", node=swarm, set={"alert_after": "2m"})
-        assert anna.node.tasks.watched() == [id_bytes(swarm)]
+        assert anna.node.tasks.settings.watched() == [id_bytes(swarm)]
 
 
 async def test_a_users_own_kind_still_checks_a_field_of_that_name(tmp_path):

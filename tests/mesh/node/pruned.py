@@ -11,7 +11,7 @@ from mesh.node.setup import prepare_join
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.choice import Choice, Floors, prunable
 from mesh.replica.pruning.compose import compose
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from tests.mesh.node.nodes import LOOPBACK, ticket_from
 from tests.mesh.worknode.queries import query_results
 from tests.waiting import until

@@ -11,7 +11,7 @@ from mesh.core.writes import ReleaseTask, SetRegister
 from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Offers
 from mesh.swarm.shares import weight
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from simulations.regional_work import WorkSharingLoad
 from tests.bench.width import burst
 from tests.mesh.swarm.simulated import Scene

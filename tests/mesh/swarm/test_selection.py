@@ -5,7 +5,7 @@ from __future__ import annotations
 from capability.ids import WorknodeId
 from mesh.core.inputs import Idle
 from mesh.swarm.offers import Offers
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from simulations.host import Host
 from tests.mesh.swarm.simulated import Scene
 
@@ -24,7 +24,9 @@ def picks(host: Host, count: int) -> list[WorknodeId]:
 
 def test_the_order_is_strict_while_no_other_node_has_workers() -> None:
     host = Scene.of(3, latency_ms=1, tasks=30).world.hosts[0]
-    assert picks(host, 30) == list(Backlog(host.running.replica.store).ready(host.now.wall_ms))
+    assert picks(host, 30) == list(
+        Backlog(host.running.replica.store).search.ready(host.now.wall_ms)
+    )
 
 
 def test_nodes_with_idle_workers_pick_disjoint_tasks() -> None:

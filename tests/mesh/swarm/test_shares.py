@@ -17,7 +17,7 @@ from mesh.features.agents.registry import profile_writes
 from mesh.replica.transient import forget_write
 from mesh.swarm.offers import Offers
 from mesh.swarm.shares import Shares
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.node_profile import LEFT
 from simulations.regional_work import WorkSharingLoad
 from simulations.sharing import settled_world
@@ -44,7 +44,7 @@ def restart_apart(scene):
 
 
 def in_order(host):
-    return list(Backlog(host.running.replica.store).ready(host.now.wall_ms))
+    return list(Backlog(host.running.replica.store).search.ready(host.now.wall_ms))
 
 
 def picks(host, later_ms=0):

@@ -11,7 +11,8 @@ from capability.values import TAG_NODE
 from crdt.cells import dot
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
 from mesh.replica.write.writer import Submitted
-from mesh.worknode.backlog import Backlog, ClaimIndex
+from mesh.worknode.backlog.backlog import Backlog
+from mesh.worknode.backlog.claims import ClaimIndex
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.checks import observer
@@ -57,7 +58,7 @@ def test_finished_tasks_are_loaded_on_demand(seed: int) -> None:
     reference.receive(harness.node.log())
     assert query_results(lazy) == query_results(Backlog(reference.replica.store))
     assert len(lazy.store.worknodes.finished) > 2
-    assert lazy._rows.keys().isdisjoint(lazy.store.worknodes.finished)
+    assert lazy.rows.keys().isdisjoint(lazy.store.worknodes.finished)
 
 
 @pytest.mark.timeout(20)
@@ -82,7 +83,7 @@ def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
         harness.node.write(Move(upper, lower))
         while not backlog.refresh(1):
             pass
-    assert list(backlog.ready(NOW_MS)) == sorted(tasks, key=backlog._rank)
+    assert list(backlog.search.ready(NOW_MS)) == sorted(tasks, key=backlog.order.rank)
 
 
 @pytest.mark.parametrize(
@@ -96,18 +97,18 @@ def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
 def test_wait_reason_follows_status(status, reason):
     harness = MemberHarness()
     harness.node.write(SetRegister(harness.task, 1, "status", status))
-    assert Backlog(harness.node.replica.store).obstacle(harness.task, NOW_MS).reason is reason
+    assert Backlog(harness.node.replica.store).waits.obstacle(harness.task, NOW_MS).reason is reason
 
 
 def test_wait_reason_distinguishes_subtasks_dependencies_and_cycles():
     harness = MemberHarness()
     backlog = Backlog(harness.node.replica.store)
     (child,) = harness.node.write(Create(harness.task, "task", shared_key=b"child")).created
-    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
+    assert backlog.waits.obstacle(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
     harness.node.write(AddToSet(harness.task, 0, "depends_on", (TAG_NODE, child)))
-    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.DEPENDENCIES
+    assert backlog.waits.obstacle(harness.task, NOW_MS).reason is WaitReason.DEPENDENCIES
     harness.node.write(AddToSet(child, 0, "depends_on", (TAG_NODE, harness.task)))
-    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.CYCLE
+    assert backlog.waits.obstacle(harness.task, NOW_MS).reason is WaitReason.CYCLE
 
 
 def order(n: int) -> tuple[bytes, int, bytes]:

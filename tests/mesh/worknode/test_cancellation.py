@@ -10,7 +10,7 @@ from capability.ids import root_worknode
 from capability.ops import NS_PLAIN
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, ReleaseTask, SetRegister
 from mesh.replica.write.writer import Submitted
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, QUESTION
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
@@ -73,4 +73,4 @@ def test_a_cancellation_stands_until_the_task_is_reopened(seed: int) -> None:
     (stage,) = {backlog.stage(task, NOW_MS) for backlog in (*backlogs, Backlog(late.replica.store))}
     assert (stage is Stage.CANCELLED) == is_cancelled
     if is_cancelled:
-        assert not any(list(each.ready(NOW_MS)) or each.parked(*Stage) for each in backlogs)
+        assert not any(list(each.search.ready(NOW_MS)) or each.parked(*Stage) for each in backlogs)

@@ -80,7 +80,7 @@ class Contents:
         await refresh_backlog(node, slices)
         now_ms = node.now().wall_ms
         # Asking for the stage of each ready task would take thirty times as long.
-        ready = set(node.tasks.ready(now_ms))
+        ready = set(node.tasks.search.ready(now_ms))
         found = []
         for task, state in zip(self.tasks, self.states, strict=True):
             stage = Stage.READY if task in ready else FINISHED_STAGES.get(state)

@@ -109,7 +109,7 @@ class _Questions:
             self._given.append((task, attempt, advice.arbiter))
             # Below a limit or a lock, other nodes' claims on other tasks count too. So bar no node,
             # and let the confirmation wait for all of them before the limit is checked.
-            if not (node.tasks.is_limited(task) or node.tasks.has_lock(task)):
+            if not (node.tasks.slots.is_limited(task) or node.tasks.locks.has_lock(task)):
                 self.barred[task] = frozenset(advice.barred)
 
     def clearance(self) -> Clearance:

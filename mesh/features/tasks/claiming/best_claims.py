@@ -337,9 +337,9 @@ async def _unstored(node: Node, tasks: Sequence[WorknodeId]) -> set[WorknodeId]:
 async def _has_yielded(context: Context, made: _Made) -> bool:
     """Release a claim if another was made for the same slot or lock, a moment earlier."""
     node = context.node
-    may_have_raced = node.beats.links or node.tasks.has_lock(made.task)
+    may_have_raced = node.beats.links or node.tasks.locks.has_lock(made.task)
     is_held = may_have_raced and holds_attempt(context, made.task, made.attempt)
-    if not (is_held and node.tasks.exceeds_limit(made.task)):
+    if not (is_held and node.tasks.slots.exceeds_limit(made.task)):
         return False
     await end_claim(context, ReleaseTask(made.task))
     return True

@@ -47,7 +47,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.tree import FILTERS
 from mesh.replica.replica import Replica
 from mesh.swarm.hiccups import Hiccup
-from mesh.worknode.backlog import Shortcuts
+from mesh.worknode.backlog.search import Shortcuts
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import ancestors_of
@@ -236,7 +236,7 @@ class Eligibility:
     def obstacle(self, task_id: WorknodeId) -> Obstacle | None:
         """Return why the caller is not offered the task; None if it is."""
         node = self.context.node
-        obstacle = node.tasks.obstacle(task_id, node.now().wall_ms)
+        obstacle = node.tasks.waits.obstacle(task_id, node.now().wall_ms)
         if obstacle and not (
             obstacle.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
         ):
@@ -323,7 +323,7 @@ class Eligibility:
             )
         row = node.tasks.row(task_id)
         is_takeover = row is not None and row.holder is not None
-        if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
+        if is_takeover and (obstacle := node.tasks.waits.held_back(task_id, node.now().wall_ms)):
             return obstacle
         if row is not None and row.part is not None and not self.task_filter.parts:
             why = "is a part of a restarted task, which only Python loops run"

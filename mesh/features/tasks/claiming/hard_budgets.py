@@ -138,7 +138,7 @@ def _is_in_tenant(node: Node, task: WorknodeId) -> bool:
     One conversation is one task, and may rightly use all of its tenant's budget.
     """
     node.tasks.refresh()
-    return node.tasks.tenant_of(task) is not None
+    return node.tasks.containers.tenant_of(task) is not None
 
 
 def _is_handlers(node: Node, task: WorknodeId) -> bool:

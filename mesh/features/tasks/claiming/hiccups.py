@@ -79,7 +79,7 @@ def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
         is_own = replica.author_of(holder.at) == node.node_key
         if not is_own or milliseconds(holder.hlc) > hiccup.began.wall_ms:
             return False
-    is_shared = node.tasks.shared_since_ms({*ancestors_of(store, task)}) is not None
+    is_shared = node.tasks.settings.shared_since_ms({*ancestors_of(store, task)}) is not None
     if is_shared and not is_ephemeral(replica, node.node_key):
         return False
     return not _is_known_only_here(node, hiccup, task)

@@ -31,7 +31,7 @@ def warn_of_outsiders(context: Context, project: WorknodeId | None) -> None:
     if project is None or not (own := link(project)):
         return
     outside = (t for t in backlog.open() if project not in (t, *ancestors_of(replica.store, t)))
-    tasks = list(filter(is_ours, sorted(outside, key=backlog.urgency)[:_LOOKED_AT_MAX]))
+    tasks = list(filter(is_ours, sorted(outside, key=backlog.order.urgency)[:_LOOKED_AT_MAX]))
     if not tasks:
         return
     names = [f"{short_id(replica, t)} {title_of(replica, t)[:50]!r}" for t in tasks[:_NAMED_MAX]]

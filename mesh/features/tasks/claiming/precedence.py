@@ -56,7 +56,7 @@ def work_ahead(node: Node, task: WorknodeId) -> WorknodeId | None:
     for other in chain(sorted(node.tasks.promised), _running(node), _delivered(node)):
         if not any(is_within(store, other, subtree) for subtree in budgets):
             continue
-        needs_it = is_within(store, task, other) or node.tasks.dependency_path(other, task)
+        needs_it = is_within(store, task, other) or node.tasks.links.dependency_path(other, task)
         if not (needs_it or is_costly(node, other) or _has_mapped(store, other, task)):
             return other
     return None

@@ -103,7 +103,7 @@ def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     """
     node = context.node
     eligibility = Eligibility(context, task_filter)
-    ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
+    ready = node.tasks.search.ready(node.now().wall_ms, under=eligibility.under)
     task = next(filter(eligibility.selects, ready), None)
     if task is None:
         return
@@ -123,7 +123,7 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     warn_of_outsiders(context, eligibility.under)
     free = list(offered(context, task_filter))
     rest = sorted(
-        filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.urgency
+        filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.order.urgency
     )
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
@@ -199,7 +199,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
     eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, includes_later=True))
     rates = ReachedRates(context)
     away = absences(context.node)
-    free = set(backlog.ready(now_ms))
+    free = set(backlog.search.ready(now_ms))
     is_at_budget = waits_for_tenant_budget(context.node)
     by_task: dict[WorknodeId, Column] = {}
     for task_id in filter(eligibility.selects, backlog.open()):
@@ -225,7 +225,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
                 column = "waiting"
         elif is_held:
             column = "claimed"
-        elif (obstacle := backlog.obstacle(task_id, now_ms)) or task_id in backlog.promised:
+        elif (obstacle := backlog.waits.obstacle(task_id, now_ms)) or task_id in backlog.promised:
             column = column_of(obstacle)
         else:
             # Claims that are being written have taken the last slots of its swarm.

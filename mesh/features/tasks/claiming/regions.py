@@ -37,7 +37,10 @@ async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
     now = node.now()
     surveyed = survey(node.beats, backlog, now)
     ready = Counter(
-        {name: sum(1 for _ in backlog.ready(now.wall_ms, (name,))) for name in backlog.regions()}
+        {
+            name: sum(1 for _ in backlog.search.ready(now.wall_ms, (name,)))
+            for name in backlog.order.regions()
+        }
     )
     views: list[RegionView] = []
     for name in sorted({*surveyed, *(+ready)}):

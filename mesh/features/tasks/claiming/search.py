@@ -82,7 +82,7 @@ class Search:
         if not self.task_filter.is_loop or self.task_filter.stack:
             return False
         node.tasks.advance(node.now().wall_ms)
-        return not node.tasks.offered_max(node.node_key)
+        return not node.tasks.order.offered_max(node.node_key)
 
     def _is_exclusive(self, task: WorknodeId) -> bool:
         """The claim of an exclusive task waits for its voters, so no other shares it."""

@@ -18,7 +18,7 @@ from mesh.core.writes import AddToSet, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.tasks.claiming.eligibility import REVERT, Eligibility, TaskFilter
 from mesh.operations.context import Context
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
@@ -67,10 +67,10 @@ def stackable_commit(context: Context, task_id: WorknodeId, target: str | None) 
 def may_stack(context: Context, task_id: WorknodeId, target: str | None) -> bool:
     """Return whether a task waits for nothing but deliveries that are to land on *target*."""
     backlog = context.node.tasks
-    awaited = backlog.prerequisites(task_id) if target else ()
+    awaited = backlog.links.prerequisites(task_id) if target else ()
     return (
         bool(awaited)
-        and backlog.obstacle(task_id, context.node.now().wall_ms, is_stacked=True) is None
+        and backlog.waits.obstacle(task_id, context.node.now().wall_ms, is_stacked=True) is None
         and _are_sound(context, awaited, target)
     )
 
@@ -84,7 +84,7 @@ def _are_sound(context: Context, tasks: Collection[WorknodeId], target: str | No
         if stackable_commit(context, task, target) is None:
             return False
         stacked = {layer.task for layer in layers_of(context, task)}
-        awaited = context.node.tasks.prerequisites(task) if stacked else ()
+        awaited = context.node.tasks.links.prerequisites(task) if stacked else ()
         lower = {other for other in awaited if id_text(other) in stacked} - seen
         todo += lower
         seen |= lower
@@ -112,7 +112,7 @@ class _Awaited:
                 self._tasks.update(row.needs)
             if row is not None and row.parked is Stage.LANDING:
                 parent = backlog.row(row.parent) if row.parent else None
-                if (parent is not None and parent.is_task) or backlog.needed_by(item):
+                if (parent is not None and parent.is_task) or backlog.links.needed_by(item):
                     self._tasks.add(item)
         self._feed.changed.clear()
         self._tasks = set(filter(waits_to_land, self._tasks))
@@ -130,11 +130,13 @@ def stackable(context: Context, task_filter: TaskFilter) -> Iterator[WorknodeId]
     backlog = context.node.tasks
     candidates = set[WorknodeId]()
     for delivered in context.services.get(_Awaited).read(backlog):
-        candidates.update(filter(None, [backlog.parent(delivered)]))
-        for dependant in backlog.needed_by(delivered):
-            candidates.update((dependant, *backlog.subtree(dependant)))
+        candidates.update(filter(None, [backlog.links.parent(delivered)]))
+        for dependant in backlog.links.needed_by(delivered):
+            candidates.update((dependant, *backlog.links.subtree(dependant)))
     candidates = {t for t in candidates if (row := backlog.indexed_row(t)) and not row.parked}
     eligibility = Eligibility(context, task_filter)
-    for task_id in sorted(candidates - backlog.promised, key=lambda t: (backlog.urgency(t), t)):
+    for task_id in sorted(
+        candidates - backlog.promised, key=lambda t: (backlog.order.urgency(t), t)
+    ):
         if may_stack(context, task_id, task_filter.stack) and eligibility.accepts(task_id):
             yield task_id

@@ -28,7 +28,7 @@ def waits_for_tenant_budget(node: Node) -> Callable[[WorknodeId], bool]:
     at_budget = cache(partial(tenants_at_budget, node))
 
     def waits(task: WorknodeId) -> bool:
-        queued = node.tasks.tenant_queues.queued(task)
+        queued = node.tasks.order.tenant_queues.queued(task)
         if queued is None or queued.line.is_exempt:
             return False
         return queued.tenant in at_budget(queued.line.swarm)
@@ -42,7 +42,7 @@ def rest_if_at_limit(node: Node, tenant: WorknodeId) -> bool:
 
     Return whether it rests. An item that is no tenant never does.
     """
-    if not node.tasks.is_tenant(tenant):
+    if not node.tasks.containers.is_tenant(tenant):
         return False
     rate = rate_of(node.replica.store, tenant)
     until_ms = 0 if rate is None else Starts.of(node).room_at_ms(rate)
@@ -53,5 +53,5 @@ def rest_if_at_limit(node: Node, tenant: WorknodeId) -> bool:
             rest_ms = min(max(rest_ms, REST_MS_MIN), REST_MS_MAX)
             until_ms = max(until_ms, node.now().wall_ms + rest_ms)
     if until_ms:
-        node.tasks.tenant_queues.rest(tenant, until_ms)
+        node.tasks.order.tenant_queues.rest(tenant, until_ms)
     return bool(until_ms)

@@ -272,7 +272,7 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     if restarted_era(store, task_id) is not None:
         # The address's last part has already waited for the subtasks.
         return []
-    awaited = context.node.tasks.prerequisites(task_id)
+    awaited = context.node.tasks.links.prerequisites(task_id)
     # If the task is stacked on a delivered subtask, that subtask lands first in any case, so the
     # task need not wait for it here.
     stacked = {layer.task for layer in layers_of(context, task_id)}

@@ -130,7 +130,7 @@ def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSub
                 **reference(replica, task),
                 "description": fields.get("description"),
                 "acceptance_criteria": fields.get("acceptance_criteria"),
-                "after": sorted(map(id_text, context.node.tasks.needs(task))),
+                "after": sorted(map(id_text, context.node.tasks.links.needs(task))),
                 "files": planned or proposed_files(replica, task) or [],
                 "breakdown": fields.get(BREAKDOWN) is True,
             }
@@ -355,7 +355,7 @@ def completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     history = history_of(replica.store, goal)
     if not history.plans or is_judged(replica.store, goal) or history.has_ended_last_plan:
         return []
-    if open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
+    if open_subtasks(node, goal) or backlog.waits.obstacle(goal, node.now().wall_ms):
         return []
     subtasks = running_plans(replica.store, goal)[-1].subtasks
     done = sum(bool(row and row.status == COMPLETED) for row in map(backlog.row, subtasks))

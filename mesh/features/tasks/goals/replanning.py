@@ -57,7 +57,7 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
         is_planned = task in subtasks and proposed_files(replica, task) is not None
         if not is_planned or store.worknodes[task].is_exclusive:
             return {}
-        for other in backlog.needed_by(task):
+        for other in backlog.links.needed_by(task):
             if other not in doomed and (row := backlog.row(other)) and row.is_open:
                 doomed[other] = _WAITED
                 todo.append(other)

@@ -68,7 +68,7 @@ async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
     row = context.node.tasks.row(task_id)
     if row is not None and other in row.waived:
         await context.submit([RemoveFromSet(task_id, NS_PLAIN, "waived", node_value(other))])
-    if other not in context.node.tasks.needs(task_id):
+    if other not in context.node.tasks.links.needs(task_id):
         await update_sets(context, task_id, add=(("depends_on", id_text(other)),))
     return await show(context, {"node": args["node"], "work_log": False})
 
@@ -80,7 +80,9 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
         await update_sets(context, task_id, remove=(("depends_on", id_text(other)),))
     if (row := context.node.tasks.row(other)) and task_id in row.blocks:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
-    if is_step(context.node.replica.store, task_id) and other in context.node.tasks.needs(task_id):
+    if is_step(context.node.replica.store, task_id) and other in context.node.tasks.links.needs(
+        task_id
+    ):
         # The dependency is inherited from a skipped step of an imported plan. No stored link can be
         # removed, so waive the dependency.
         await _add_waiver(context, task_id, other)
@@ -90,7 +92,7 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
 async def waive(context: Context, args: DepWaiveArgs) -> WorknodeSummary:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    for need in context.node.tasks.needs(task_id) if replica.store.manifest else ():
+    for need in context.node.tasks.links.needs(task_id) if replica.store.manifest else ():
         if not replica.store.exists(need) and args["on"] in {
             id_text(need),
             short_id(replica, need),
@@ -117,7 +119,7 @@ def _resolve_pair(context: Context, task: str, dependency: str) -> tuple[Worknod
 
 
 def _require_dependency(context: Context, task_id: WorknodeId, other: WorknodeId) -> None:
-    if other not in context.node.tasks.needs(task_id):
+    if other not in context.node.tasks.links.needs(task_id):
         replica = context.node.replica
         raise Precondition(
             f"{short_id(replica, task_id)} does not depend on {short_id(replica, other)}",
@@ -147,7 +149,7 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
         views.append(view)
         if task_id not in seen:
             seen.add(task_id)
-            needs = sorted(backlog.needs(task_id), key=backlog.urgency, reverse=True)
+            needs = sorted(backlog.links.needs(task_id), key=backlog.order.urgency, reverse=True)
             stack += [(depth + 1, other, other in row.waived) for other in needs]
     return views
 
@@ -156,9 +158,9 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
     """List the results, documents and files of a task's dependencies, and then its own."""
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
-    needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
-    for need in context.node.tasks.prerequisites(task_id):
-        if context.node.tasks.is_pruned(need):
+    needs = sorted(context.node.tasks.links.needs(task_id), key=context.node.tasks.order.urgency)
+    for need in context.node.tasks.links.prerequisites(task_id):
+        if context.node.tasks.links.is_pruned(need):
             raise pruned_error(context.node.replica.store, need)
     all_artifacts = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
     listed = list(islice(all_artifacts, TREE_MAX))

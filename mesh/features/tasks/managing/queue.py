@@ -294,7 +294,7 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
     if status == wanted:
         return True
     if wanted == _READY:
-        obstacle = backlog.obstacle(worknode_id, now_ms)
+        obstacle = backlog.waits.obstacle(worknode_id, now_ms)
         if obstacle is None:
             return True
         if status not in _ENDS:

@@ -64,7 +64,7 @@ def _left_to_others(replica: Replica, project: WorknodeId, perms: int) -> str:
 def warn_of_lesser_role(context: Context, role: Role, under: WorknodeId) -> None:
     """Warn if a worker with *role* would wait for a coordinator in a linked project in *under*."""
     replica = context.node.replica
-    for item in context.node.tasks.with_rules() if role.perms & CLAIM else ():
+    for item in context.node.tasks.settings.with_rules() if role.perms & CLAIM else ():
         is_linked = read_fields(replica, item).register(NS_PLAIN, REPOSITORY)
         is_inside = is_linked and under in lineage(replica.store, item)
         if is_inside and (jobs := _left_to_others(replica, item, role.perms)):

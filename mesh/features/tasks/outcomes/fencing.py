@@ -35,7 +35,7 @@ async def fence_ends(context: Context, runs: Iterable[tuple[WorknodeId, int]]) -
     Otherwise its task is released, which uses no attempt.
     """
     node = context.node
-    if not node.tasks.names_hosts:
+    if not node.tasks.settings.names_hosts:
         return
     below_majority = (run for run in runs if standing_for(node, run[0]))
     held = dict(run for run in below_majority if claim_state(context, *run) is ClaimState.HELD)

@@ -112,7 +112,7 @@ class Trust:
             if ancestor != store.root:
                 yield ancestor, ancestor != checked_task(store, item)
         subtasks = (child for child in store.siblings(item) if kind_of(store, child) in CLAIMABLE)
-        for other in (*filter(store.exists, self.context.node.tasks.needs(item)), *subtasks):
+        for other in (*filter(store.exists, self.context.node.tasks.links.needs(item)), *subtasks):
             yield other, False
 
     def _objection(self, task: WorknodeId, visit: _Visit) -> str | None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from tests.mesh.features.tracker import a_node, child, import_lines, issue, lines, link
 
 
 def ready_after_import(*issues):
     node = a_node()
     plan = import_lines(node, lines(*issues))
-    ready = set(Backlog(node.replica.store).ready(2**42))
+    ready = set(Backlog(node.replica.store).search.ready(2**42))
     return {it["id"] for it in issues if plan.node(it["id"]) in ready}
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from mesh.features.imports.items import pack
 from mesh.features.imports.lists import read_list
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from tests.mesh.features.files.helpers import evict
 from tests.mesh.features.imports.importing import exported, offline_member
 
@@ -27,7 +27,9 @@ async def ready(member):
     titles = sorted(task["title"] for task in await member.do("ready"))
     node = member.node
     now_ms = node.now().wall_ms
-    assert set(Backlog(node.replica.store).ready(now_ms)) == set(node.tasks.ready(now_ms))
+    assert set(Backlog(node.replica.store).search.ready(now_ms)) == set(
+        node.tasks.search.ready(now_ms)
+    )
     return titles
 
 

@@ -10,7 +10,7 @@ from mesh.features.pruning.readiness import require_ready
 from mesh.features.reporting import unknown_calls
 from mesh.operations.timeslice import READ_BATCH
 from mesh.worknode import statehash
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.text import id_text
 from tests.mesh.features.pruning.finished_work import finished, mesh, prune
 from tests.mesh.node.pruned import check_backlog

@@ -11,7 +11,7 @@ import pytest
 
 from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
 from mesh.core.writes import AddToSet
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.single_node import SingleNode, single_node
 
@@ -229,9 +229,11 @@ async def test_incremental_state_equals_a_fresh_computation(tmp_path: Path, seed
             await _random_operation(mesh, rng, tasks)
             if rng.random() < 0.5:
                 fresh = Backlog(mesh.context.node.replica.store)
-                assert set(followed.ready(now_ms)) == set(fresh.ready(now_ms))
+                assert set(followed.search.ready(now_ms)) == set(fresh.search.ready(now_ms))
                 assert set(followed.claimed()) == set(fresh.claimed())
                 for task in tasks:
                     node = id_bytes(task)
                     assert node is not None
-                    assert followed.obstacle(node, now_ms) == fresh.obstacle(node, now_ms)
+                    assert followed.waits.obstacle(node, now_ms) == fresh.waits.obstacle(
+                        node, now_ms
+                    )

@@ -14,7 +14,7 @@ import pytest
 from mesh.core.errors import MeshError
 from mesh.core.writes import ClaimTask, FinishTask
 from mesh.replica.enforcement import Enforcement
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.tiers import tiered
@@ -127,7 +127,7 @@ class History:
                 Backlog(replica.store, now_ms, Enforcement(replica)),
             ):
                 stages = [backlog.stage(id_bytes(task), now_ms) for task in self.tasks]
-                answers.append((stages, list(backlog.ready(now_ms))))
+                answers.append((stages, list(backlog.search.ready(now_ms))))
         assert all(answer == answers[0] for answer in answers)
 
 

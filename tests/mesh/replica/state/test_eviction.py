@@ -27,7 +27,7 @@ from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import load_entry_store
 from mesh.replica.state.snapshot import FOLD_VERSION
 from mesh.worknode import finished_tasks, origin_index
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.file_index import FileIndex
 from mesh.worknode.names import short_id
 from mesh.worknode.record import pack_record
@@ -186,8 +186,8 @@ def test_snapshot_frees_records_hashes_rows_and_entries():
     for in_memory in (
         entry_store.store.unfinished(),
         entry_store.hash.leaves,
-        backlog._rows,
-        backlog._urgency,
+        backlog.rows,
+        backlog.order.urgencies,
     ):
         assert set(tasks).isdisjoint(in_memory)
     assert not entry_store.store.pages.unsaved
@@ -202,10 +202,10 @@ def test_files_and_results_leave_every_index_in_memory():
     store = harness.node.replica.store
     backlog, index = Backlog(store), FileIndex(store)
     assert backlog.refresh() and index.refresh()
-    assert outputs.isdisjoint(backlog._rows)
+    assert outputs.isdisjoint(backlog.rows)
     save(harness)
     assert backlog.refresh() and index.refresh()
-    assert outputs.isdisjoint([*store.worknodes.resident(), *backlog._rows])
+    assert outputs.isdisjoint([*store.worknodes.resident(), *backlog.rows])
     assert (index._digests, index._by_digest) == ({}, {})
     harness.node.reload()
     index = FileIndex(harness.node.replica.store)
@@ -262,11 +262,14 @@ def test_dependencies_of_evicted_tasks_are_listed_until_they_are_removed():
     harness.node.reload()
     backlog = Backlog(harness.node.replica.store)
     assert task in backlog.store.worknodes.finished
-    assert (backlog.needed_by(prerequisite), backlog.needs(task)) == ([task], {prerequisite})
-    assert (backlog.needed_by(task), backlog.needs(dependant)) == ([dependant], {task})
+    assert (backlog.links.needed_by(prerequisite), backlog.links.needs(task)) == (
+        [task],
+        {prerequisite},
+    )
+    assert (backlog.links.needed_by(task), backlog.links.needs(dependant)) == ([dependant], {task})
     harness.node.write(RemoveFromSet(task, 0, "depends_on", (TAG_NODE, prerequisite)))
     save(harness)
-    assert (backlog.needed_by(prerequisite), backlog.needs(dependant)) == ([], {task})
+    assert (backlog.links.needed_by(prerequisite), backlog.links.needs(dependant)) == ([], {task})
 
 
 def test_links_of_the_previous_snapshot_format_are_converted():

@@ -131,7 +131,9 @@ async def test_order_follows_the_clock(tmp_path):
         node = mesh.context.node
 
         def order(days):
-            return [names[task] for task in node.tasks.ready(node.now().wall_ms + days * DAY_MS)]
+            return [
+                names[task] for task in node.tasks.search.ready(node.now().wall_ms + days * DAY_MS)
+            ]
 
         assert order(0) == ["later", "low", "due"]
         assert order(2) == ["low", "later", "due"]

@@ -12,7 +12,7 @@ from mesh.features.landing.stops import record_landing
 from mesh.features.tasks.finishing import review
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.replica.state.eviction import prepare_snapshot
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.delivery import LAND
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json, id_bytes
@@ -236,7 +236,7 @@ async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, 
         # As after an upgrade: the snapshots of 0.1.0 do not list such tasks.
         node.replica.store.still_indexed.clear()
         backlog = Backlog(node.replica.store, enforcement=node.tasks.enforcement)
-        assert list(backlog.ready(node.now().wall_ms)) == []
+        assert list(backlog.search.ready(node.now().wall_ms)) == []
 
 
 async def test_later_move_label_or_gate_reopens_nothing(tmp_path):
