@@ -16,11 +16,11 @@ from typing import Final, NamedTuple, NotRequired, cast
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_PLAN
-from mesh.core.errors import UsageError
+from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.gates import lineage
 from mesh.worknode.inheritance import per_parent
-from mesh.worknode.names import NAME_CHARACTERS_MAX, WorknodeRef, reference, title_of
+from mesh.worknode.names import NAME_CHARACTERS_MAX, WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import Readable
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, from_json, to_json
@@ -49,6 +49,16 @@ def tenancy_of(store: Store, item: WorknodeId) -> Tenancy | None:
         return None
     running = stored.get("running")
     return Tenancy(running if type(running) is int and running > 0 else None)
+
+
+def require_tenants(replica: Readable, swarm: WorknodeId) -> None:
+    if tenancy_of(replica.store, swarm) is None:
+        short = short_id(replica, swarm)
+        raise Precondition(
+            f"{short} ({title_of(replica, swarm):.60}) is not a swarm with tenants",
+            hint="name such a swarm as the parent; to give a swarm tenants: m.set_tenants(swarm), "
+            "or mesh update SWARM --tenants",
+        )
 
 
 _tenancy_of: Final = per_parent(tenancy_of)

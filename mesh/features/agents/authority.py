@@ -76,3 +76,13 @@ def _is_agents_session(session: str) -> bool:
         return True
     name = session.removeprefix(sessions.DETECTED_PREFIX)
     return sessions.is_detected(session) and ":" in name and name.startswith(AGENT_PROGRAMS)
+
+
+def refuse_limited_token(context: Context, action: str) -> None:
+    """Refuse a token without `--may all`, which could otherwise change limits through `update`."""
+    token = context.token
+    if token is not None and not token.is_browser and "all" not in token.may:
+        raise Denied(
+            f"the token {token.name!r} may not {action}",
+            hint="create another: mesh token create --may all",
+        )

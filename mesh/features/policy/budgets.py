@@ -43,7 +43,6 @@ from mesh.features.policy.spending import (
     spending_on,
     tenant_budget_of,
 )
-from mesh.features.policy.tenants import require_tenants
 from mesh.node.route_problems import route_problems
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -73,7 +72,7 @@ from mesh.worknode.names import (
 )
 from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.resolve import resolve
-from mesh.worknode.tenants import swarm_of, tenancy_of
+from mesh.worknode.tenants import require_tenants, swarm_of, tenancy_of
 from mesh.worknode.text import iso, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
@@ -194,7 +193,7 @@ def _check_ordinary(context: Context, before: Budget, args: BudgetSetArgs) -> No
 
 
 async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetArgs) -> BudgetView:
-    require_tenants(context, swarm)
+    require_tenants(context.node.replica, swarm)
     store = context.node.replica.store
     before = tenant_budget_of(store, swarm)
     kept, named = _edit(context, before, args, _PERIODS_S["day"])

@@ -10,14 +10,13 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Unavailable, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.policy.starts import RATE, Rate, Starts, rates_on, stored_rate
-from mesh.features.policy.tenants import require_tenants
 from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
 from mesh.operations.periods import refuse_months
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
-from mesh.worknode.tenants import TENANT_RATE, tenancy_of
+from mesh.worknode.tenants import TENANT_RATE, require_tenants, tenancy_of
 from mesh.worknode.text import from_json, parse_duration
 
 #: Each start within a rate's period takes about 300 bytes of memory.
@@ -76,7 +75,7 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     refuse_months(args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
     if args["each_tenant"]:
-        require_tenants(context, subtree)
+        require_tenants(context.node.replica, subtree)
     register = TENANT_RATE if args["each_tenant"] else RATE
     # A program sets its rate at each start.
     if wanted != stored_rate(context.node.replica.store, subtree, register):

@@ -6,11 +6,11 @@ from heapq import nsmallest
 from typing import TypedDict
 
 from capability.ids import WorknodeId
-from mesh.features.policy.tenants import require_tenants
 from mesh.operations.args import SwarmListArgs, TenantListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.tenants import require_tenants
 from mesh.worknode.unfinished import sibling_key
 
 
@@ -53,7 +53,7 @@ async def tenants(context: Context, args: TenantListArgs) -> FoundTenants:
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
     swarm = context.subtree(args["under"])
-    require_tenants(context, swarm)
+    require_tenants(context.node.replica, swarm)
     text = (args["text"] or "").strip()
     rows = (
         (tenant, node.tasks.indexed_row(tenant))
