@@ -19,8 +19,8 @@ from crdt.cells import dot_entry
 from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Step, TaskState
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import Step, TaskState
 from simulations.checkers.stale_claims import is_catching_up
 from simulations.watch import Watcher
 

@@ -26,7 +26,7 @@ from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Offers, is_holder_unresponsive
 from mesh.swarm.regions import IdleAgents
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.store import PROGRESS
+from mesh.worknode.state.store import PROGRESS
 from simulations.agents import LEASE_MS
 from simulations.checkers.fresh_progress import REPORT_S, FreshProgress
 from simulations.checkers.idle_agents import NoIdleAgents

@@ -10,8 +10,10 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core.writes import Create, SetRegister
 from mesh.engine.absences import Absences, Contacts
-from mesh.worknode.folders import folder_writes
-from mesh.worknode.node_profile import (
+from mesh.worknode.backlog.task import BY_REGION, SHARE, SHARE_BY, WHEN_APART
+from mesh.worknode.syntax.text import from_json, id_text
+from mesh.worknode.system.folders import folder_writes
+from mesh.worknode.system.node_profile import (
     FOLDER,
     NO_SESSION,
     POSTS,
@@ -20,8 +22,6 @@ from mesh.worknode.node_profile import (
     folder_of,
     profile_id,
 )
-from mesh.worknode.task import BY_REGION, SHARE, SHARE_BY, WHEN_APART
-from mesh.worknode.text import from_json, id_text
 from simulations.checkers.starts import KeptInRegion, PaidOnce
 from simulations.strike import SECOND_US
 

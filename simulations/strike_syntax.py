@@ -23,7 +23,7 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.errors import UsageError
-from mesh.worknode.text import parse_duration, parse_microseconds
+from mesh.worknode.syntax.text import parse_duration, parse_microseconds
 from simulations.faults import FAULTS
 from simulations.faults.sampling import AS_NAMED, REGIONAL
 from simulations.strike import SECOND_US, STRIKES_MAX, Fault, Strike

@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from capability.ops import OP_RESULT
-from mesh.worknode.task_state import ALTERNATE, COUNTS, TaskState, is_ok, sort_key
+from mesh.worknode.state.task_state import ALTERNATE, COUNTS, TaskState, is_ok, sort_key
 
 if TYPE_CHECKING:
     from simulations.world import World

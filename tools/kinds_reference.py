@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from capability.ops import NS_SELF
-from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON
-from mesh.worknode.schema import Field
+from mesh.worknode.items.kinds import BUILT_IN_KINDS, COMMON
+from mesh.worknode.items.schema import Field
 
 PAGE: Final = Path(__file__).parent.parent / "docs/reference/kinds.md"
 #: A comment with a table's name, and that table.

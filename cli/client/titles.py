@@ -35,7 +35,7 @@ def with_ids(
     Raises:
         MeshError: *error* in any other case, possibly with a suggestion.
     """
-    from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after an error
+    from mesh.worknode.syntax.fuzzy_match import searchable  # noqa: PLC0415 - only after an error
 
     names = {
         argument.name

@@ -49,7 +49,7 @@ def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
     """
     from mesh.node.clock import wall_ms  # noqa: PLC0415 - the node, only when needed
     from mesh.node.restore import restore_home  # noqa: PLC0415 - as above
-    from mesh.worknode.text import iso  # noqa: PLC0415 - as above
+    from mesh.worknode.syntax.text import iso  # noqa: PLC0415 - as above
 
     with interrupts.raising():
         done = restore_home(file, app.home.path, wall_ms(), passphrase_file=passphrase_file)

@@ -51,7 +51,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
     from mesh.api.bridge.bridge import SESSION, Bridge  # noqa: PLC0415 - as above
     from mesh.api.bridge.rows import Source  # noqa: PLC0415 - as above
     from mesh.api.sdk.connection import connect  # noqa: PLC0415 - as above
-    from mesh.api.sdk.helpers import BackgroundTasks  # noqa: PLC0415 - as above
+    from mesh.api.sdk.process.helpers import BackgroundTasks  # noqa: PLC0415 - as above
 
     counts = {"there": 0, "here": 0}
 

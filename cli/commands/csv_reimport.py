@@ -26,11 +26,11 @@ from mesh.features.imports.lists.texts import decoded
 from mesh.node.clock import wall_ms
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.tree import ENTRIES_MAX
-from mesh.worknode.dates import parse_instant
-from mesh.worknode.fuzzy_match import choice_of, priority_of
-from mesh.worknode.kinds import TASK_STATUSES
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.text import iso
+from mesh.worknode.items.kinds import TASK_STATUSES
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.dates import parse_instant
+from mesh.worknode.syntax.fuzzy_match import choice_of, priority_of
+from mesh.worknode.syntax.text import iso
 
 #: Columns by which such a table is recognized.
 _REQUIRED: Final = frozenset({"id", "kind", "path", "updated"})

@@ -20,7 +20,7 @@ _TOLERANCE_S: Final = 0.05
 
 @handwritten("wait")
 def wait(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    from mesh.worknode.text import parse_duration  # noqa: PLC0415 - beside its use
+    from mesh.worknode.syntax.text import parse_duration  # noqa: PLC0415 - beside its use
 
     limit = args.pop("timeout", None)
     deadline_s = time.monotonic() + (inf if limit is None else parse_duration(limit))

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from mesh.features.automation.questions import OpenQuestion, TaskQuestions
     from mesh.features.automation.schedules import FiredTask
     from mesh.features.automation.triggers import AddedTrigger, TriggerTest, TriggerView
-    from mesh.worknode.view import WorknodeSummary
+    from mesh.worknode.items.view import WorknodeSummary
 
 
 def trigger_add(data: AddedTrigger | list[AddedTrigger] | TriggerView) -> str:

@@ -21,7 +21,7 @@ from mesh.features.tasks.finishing.review import DecidedGoal, DecidedRequest
 from mesh.features.tasks.managing.batch_reopening import ReopenedBatch
 from mesh.features.tasks.managing.shortcuts import StillOpen
 from mesh.features.tree.handlers import Created, WorknodeDetails
-from mesh.worknode.view import WorknodeView
+from mesh.worknode.items.view import WorknodeView
 
 
 @final

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.telling import Told
     from mesh.features.memory.handlers import RecordedError, RememberedView, SimilarError
     from mesh.features.memory.messages import MessageView
-    from mesh.worknode.view import WorknodeSummary
+    from mesh.worknode.items.view import WorknodeSummary
 
 
 def prime(data: Briefing) -> str:

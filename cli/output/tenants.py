@@ -11,7 +11,7 @@ from mesh.core.report_texts import counted
 
 if TYPE_CHECKING:
     from mesh.features.reporting.handlers import Report
-    from mesh.features.reporting.tenant_rows import NotableTenant, TenantsRow
+    from mesh.features.reporting.progress.tenant_rows import NotableTenant, TenantsRow
 
 
 def role_lines(item: Mapping[str, Any]) -> list[str]:

@@ -98,8 +98,8 @@ def to_usage_error(error: click.ClickException) -> UsageError:
 
 def _alternative(option: str, command: click.Command) -> str:
     """Suggest how to set the task field that the unknown *option* resembles; empty if none."""
-    from mesh.worknode.fuzzy_match import nearest  # noqa: PLC0415 - as above
-    from mesh.worknode.kinds import BUILT_IN_KINDS  # noqa: PLC0415 - only after an error
+    from mesh.worknode.items.kinds import BUILT_IN_KINDS  # noqa: PLC0415 - only after an error
+    from mesh.worknode.syntax.fuzzy_match import nearest  # noqa: PLC0415 - as above
 
     options = {name for parameter in command.params for name in parameter.opts}
     fields = [field.name for field in BUILT_IN_KINDS["task"].fields]

@@ -34,7 +34,7 @@ from mesh.worker.git.attempts.workspace import GitWorkspace
 from mesh.worker.programs import find_program
 from mesh.worker.project.setting import Group
 from mesh.worker.protocols import Workspace
-from mesh.worknode.text import parse_duration
+from mesh.worknode.syntax.text import parse_duration
 
 #: Agents print nothing while a command runs, and Claude Code lets one take ten minutes.
 STALL_S_DEFAULT: Final = 1_800

@@ -16,11 +16,11 @@ from crdt.classes import frozen
 from mesh.api import settings
 from mesh.api.background import run_with_restart, services
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.link import Caller
+from mesh.api.sdk.process.helpers import BackgroundTasks
+from mesh.api.sdk.process.termination import TERMINATION
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.state import SessionState
-from mesh.api.sdk.termination import TERMINATION
 from mesh.core.addresses import is_ssh
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address

@@ -24,8 +24,8 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.connection import Unopened
 from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.process.termination import TERMINATION
 from mesh.api.sdk.session import Session
-from mesh.api.sdk.termination import TERMINATION
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
@@ -44,7 +44,7 @@ from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
 from mesh.storage.replacing import replace_file
 from mesh.transport.routes import Routes
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 
 _POLL_S: Final = 0.05
 _SLOW_POLL_S: Final = 1.0

@@ -1,8 +1,8 @@
 """
 Why a task waits, in the one form that landers record and all views show.
 
-`mesh.features.reporting.waits` derives it: before a delivery from the `Obstacle` that keeps the
-task from being offered, and afterwards from its review or its landing.
+`mesh.features.reporting.waiting.waits` derives it: before a delivery from the `Obstacle` that keeps
+the task from being offered, and afterwards from its review or its landing.
 """
 
 from __future__ import annotations

@@ -15,12 +15,12 @@ from mesh.consensus.messages import ChangeRequest, ClaimRequest, HandoverRequest
 from mesh.consensus.registers import check_change
 from mesh.replica.replica import Replica
 from mesh.replica.rights import is_revoked_from, may_claim, parked_claimant, would_be_valid
-from mesh.worknode import stops
-from mesh.worknode.levels import latest_index, level_of
+from mesh.worknode.decisions import stops
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.status import standing_status
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.voters import nearest_voters, void_holder
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.system.levels import latest_index, level_of
+from mesh.worknode.system.voters import nearest_voters, void_holder
 
 
 def mesh_log(replica: Replica) -> MeshLog:

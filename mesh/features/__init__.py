@@ -12,7 +12,8 @@ Items and tasks:
 - `tree` creates, shows and changes items of any kind.
 - `agents` identifies the caller, and reads a task's claims, attempts and usage.
 - `tasks` offers, claims, finishes and reviews tasks, and breaks goals down.
-- `policy` has plans, gates, budgets, rates and quotas.
+- `policy` has plans, gates, rates and quotas, and `budgets` limits what tasks spend.
+- `splits` decides what runs while machines are apart.
 - `voting` obtains a majority for exclusive tasks and for certain field writes.
 - `runs` gives tasks to workers, and tells a worker when a run must stop.
 - `streams` reads what the runs of a task emit.

@@ -28,13 +28,13 @@ from typing import Any, Final, Self
 import anyio
 
 from crdt.classes import frozen
-from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
-from mesh.api.sdk.failures import with_causes
 from mesh.api.sdk.journal import Journal
+from mesh.api.sdk.process.context_managers import contextmanager
+from mesh.api.sdk.raised.failures import with_causes
 from mesh.api.sdk.replay.digests import Uncompared
-from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
+from mesh.api.sdk.steps.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
 from mesh.core.agent_steps import BEGIN_FUNCTION, BEGIN_PREFIX, CALL_FUNCTION, TAG_BYTES
 from mesh.core.errors import UsageError

@@ -24,8 +24,8 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from pydantic import BaseModel
 
-from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.process.context_managers import contextmanager
 from mesh.api.sdk.replay.digests import digests_of
 from mesh.api.sdk.values import fields_of
 from mesh.core.errors import UsageError

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from typing import Any, Final, TypedDict
 from uuid import UUID
 
-from mesh.api.sdk.context_managers import contextmanager
+from mesh.api.sdk.process.context_managers import contextmanager
 from mesh.integrations.versions import require_version
 
 require_version("langchain")

@@ -15,7 +15,7 @@ from langchain_core.outputs import LLMResult
 from langchain_core.tracers.context import register_configure_hook
 
 from mesh.api.sdk.journal import Journal
-from mesh.api.sdk.responses import paid_before, reports_tokens
+from mesh.api.sdk.usage.responses import paid_before, reports_tokens
 from mesh.integrations.langchain_usage import restore_usage, wrap_clients
 
 

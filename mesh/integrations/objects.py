@@ -24,8 +24,8 @@ from uuid import UUID
 
 from pydantic import AnyUrl, BaseModel, TypeAdapter
 
-from mesh.api.sdk.classes import loaded_class, name_of_class
 from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.raised.classes import loaded_class, name_of_class
 from mesh.integrations.agent_run import warn_once
 
 CLASS: Final = "$class"

@@ -27,7 +27,7 @@ from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
 
 from crdt.classes import define, field, frozen
-from mesh.api.sdk.responses import paid_before, reports_tokens
+from mesh.api.sdk.usage.responses import paid_before, reports_tokens
 from mesh.integrations.agent_run import count_failed_request, setting
 from mesh.integrations.replies import (
     Reply,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdt.classes import frozen
-from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.runs.handler_context import HANDLING
 from mesh.core.errors import UsageError
 from mesh.core.json_values import value_or_text
 

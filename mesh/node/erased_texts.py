@@ -18,7 +18,7 @@ from mesh.core.writes import AddToSet
 from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
 from mesh.node.sliced_work import in_slices
-from mesh.worknode.redaction import POINTER, REDACTIONS, REDACTIONS_MAX, redactions
+from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, REDACTIONS_MAX, redactions
 
 
 @define(eq=False)

@@ -18,10 +18,10 @@ from mesh.replica.replica import Replica
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
 from mesh.transfer.packs import PREFIX_BYTES
-from mesh.worknode.files import file_record
-from mesh.worknode.names import index_of
-from mesh.worknode.result_logs import log_from_result
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.names import index_of
+from mesh.worknode.outputs.files import file_record
+from mesh.worknode.outputs.result_logs import log_from_result
+from mesh.worknode.syntax.text import id_text
 
 _FILE: Final = b"\x00"
 _LOG: Final = b"\x01"

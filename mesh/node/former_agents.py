@@ -18,8 +18,8 @@ from capability.verifier import data_of
 from mesh.core.sessions import read_process
 from mesh.replica.repair.rekeyed_rows import parsed_operations
 from mesh.storage import local_agents
-from mesh.worknode.node_profile import AGENT_PROCESS, AGENT_SESSION
-from mesh.worknode.text import to_json
+from mesh.worknode.syntax.text import to_json
+from mesh.worknode.system.node_profile import AGENT_PROCESS, AGENT_SESSION
 
 
 def save_claiming_agents(home: Path, entries: Iterable[Entry]) -> None:

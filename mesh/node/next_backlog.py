@@ -15,9 +15,9 @@ from crdt.classes import define, frozen
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.rewrite import Rewrite
 from mesh.replica.replica import Replica
-from mesh.worknode.approval import unmet_gates
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.store import Store
+from mesh.worknode.decisions.approval import unmet_gates
+from mesh.worknode.state.store import Store
 
 #: Items that are read in one step: a few milliseconds.
 _STEP: Final = 32

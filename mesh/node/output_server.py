@@ -28,7 +28,7 @@ from mesh.core.bounded import drop_oldest
 from mesh.core.emitted import LINE_BYTES_MAX
 from mesh.storage.run_output import output_path, read_lines
 from mesh.transfer.messages import CHUNK_BYTES
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 
 #: A writer does not announce a new line, so a held poll checks the sizes of the watched files. It
 #: checks often while a few runs are growing. Otherwise it checks every `_GATHER_S`, so that more

@@ -31,10 +31,10 @@ from mesh.replica.replica import Replica
 from mesh.replica.state.fold import touched_by
 from mesh.storage import agent_sessions, attempt_logs, redacted_files
 from mesh.storage.blobs import BlobStore
-from mesh.worknode.erasure import Eraser
-from mesh.worknode.files import DELETED, ERASED_BODY, file_record
-from mesh.worknode.result_logs import log_from_result
-from mesh.worknode.text import id_bytes
+from mesh.worknode.items.erasure import Eraser
+from mesh.worknode.outputs.files import DELETED, ERASED_BODY, file_record
+from mesh.worknode.outputs.result_logs import log_from_result
+from mesh.worknode.syntax.text import id_bytes
 
 #: Has the digest of the last order whose files have been deleted.
 MARKER: Final = "pruned-files"

@@ -41,7 +41,7 @@ from mesh.storage import SqliteStore
 from mesh.storage.index_file import NAME, PRUNED_NAME, REDACTED_NAME, delete_copy, delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.redaction import redacted_texts
+from mesh.worknode.syntax.redaction import redacted_texts
 
 #: The new database leaves this much of the disk to the one in use: twice its write-ahead log.
 RESERVE_BYTES: Final = 8 * 1024 * 1024

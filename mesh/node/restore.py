@@ -44,7 +44,7 @@ from mesh.storage.blobs import BlobStore, BlobWriter
 from mesh.storage.fsync import full_fsync, sync_folder
 from mesh.storage.schema import storage_error
 from mesh.storage.side_readers import stands_alone
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 
 #: The manifest names only a few files.
 MANIFEST_BYTES_MAX: Final = 64 * 1024

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.observe.logs import LOG_BYTES_MAX
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 
 if TYPE_CHECKING:
     from mesh.operations.context import Context

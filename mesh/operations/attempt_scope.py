@@ -18,15 +18,15 @@ from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import Create, Move, SetRegister, Write
 from mesh.operations.spec import Operation
 from mesh.operations.tokens import Token
-from mesh.worknode.folders import folder_named
-from mesh.worknode.follow_ups import proposing_writes
-from mesh.worknode.goals import is_goal
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of
+from mesh.worknode.decisions.follow_ups import proposing_writes
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.goals import is_goal
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.folders import folder_named
 
 if TYPE_CHECKING:
     from mesh.operations.context import Context

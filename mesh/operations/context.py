@@ -16,20 +16,20 @@ from mesh.node.services import Services
 from mesh.operations.attempt_scope import AttemptToken, is_memory
 from mesh.operations.token_scope import is_within, outside_subtree_error
 from mesh.operations.tokens import Token
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_bytes, id_text
-from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Views, WorknodeSummary, WorknodeView
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: Warnings of one call. Further ones are dropped.
 WARNINGS_MAX: Final = 20
 _GUARDS: Final[tuple[str, ...]] = (
     # It refuses nothing, but may let other calls run. So the verdicts come after it.
-    "mesh.features.reporting.responses:check",
+    "mesh.features.reporting.finished.responses:check",
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.protected_effects:check",
     "mesh.features.policy.tenants:check",
-    "mesh.features.policy.majority_setting:check",
+    "mesh.features.splits.majority_setting:check",
     "mesh.features.policy.declarations:check",
     "mesh.features.policy.transitions:check",
     "mesh.features.policy.addresses:check",

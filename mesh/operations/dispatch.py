@@ -20,10 +20,10 @@ from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.token_scope import scoped_arguments
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.parts import address_of, current_part
-from mesh.worknode.redaction import redacted
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.resumption.parts import address_of, current_part
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import id_text
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
 

@@ -17,7 +17,7 @@ from crdt.cells import SET, DotCell
 from mesh.core.errors import Unavailable
 from mesh.core.writes import AddToSet, RemoveFromSet, Write
 from mesh.operations.tokens import Token
-from mesh.worknode.node_profile import profile_id
+from mesh.worknode.system.node_profile import profile_id
 
 if TYPE_CHECKING:
     from mesh.node.node import Node

@@ -25,10 +25,10 @@ from mesh.operations.revoked_tokens import is_revoked
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token, Tokens
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import Store
-from mesh.worknode.text import id_text, node_of
-from mesh.worknode.view import HIDDEN
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import HIDDEN
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import id_text, node_of
 
 if TYPE_CHECKING:
     from mesh.node.node import Node

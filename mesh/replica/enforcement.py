@@ -22,13 +22,13 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import LocalError, NotHereYet
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import seen_before
-from mesh.worknode.approval import unmet_gates
-from mesh.worknode.gates import Gate
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.predicate import Predicate
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import LazyView, Views
+from mesh.worknode.decisions.approval import unmet_gates
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import LazyView, Views
+from mesh.worknode.lifecycle.gates import Gate
 
 #: Names in a condition whose value can change without a write to the task's own field.
 _UNSTABLE = frozenset({"path", "short", "children", "updated", "updated_by", "status", "stage"})

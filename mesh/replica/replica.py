@@ -46,9 +46,9 @@ from mesh.replica.write.session_grants import SessionGrants
 from mesh.replica.write.stubs import META_STUBS, asked_stubs, lost_stubs, read_stubs, write_stubs
 from mesh.replica.write.task_ops import TaskOpPlanner
 from mesh.replica.write.writer import Writer
-from mesh.worknode.node_profile import profile_name
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import Step
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.system.node_profile import profile_name
 
 #: The version of the validation and fold rules that this program implements.
 RULES_VERSION = 1

@@ -17,7 +17,7 @@ from capability.ops import NS_CONFIG
 from crdt.cells import SET, DotCell
 from crdt.hlc import milliseconds
 from mesh.core.writes import AddToSet, Write
-from mesh.worknode.node_profile import has_left
+from mesh.worknode.system.node_profile import has_left
 
 if TYPE_CHECKING:
     from capability.ledger import Ledger

@@ -27,7 +27,7 @@ from mesh.core.inputs import IssueGrant, Now, Revoke
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
 
 #: The swarm's hidden register that is true while it accepts helpers.
 OPT_IN: Final = "_helpers"

@@ -24,7 +24,7 @@ from mesh.swarm.regions import still_idle
 from mesh.swarm.selection import PROPAGATION_S, assumed_propagation_s, measured_propagation_s
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.task_state import Step
+from mesh.worknode.state.task_state import Step
 
 #: Idle workers wake within this time of hearing of a new task.
 _WAKE_S: Final = 0.1

@@ -26,8 +26,8 @@ from mesh.swarm.selection import candidates, missing
 from mesh.swarm.shares import Shares
 from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.backlog.search import NO_SHORTCUTS, Shortcuts
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.store import Store
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.state.store import Store
 
 #: A task, and how many seconds to wait for other nodes before claiming it. Seconds without a task
 #: say when to look again.

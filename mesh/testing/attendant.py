@@ -14,7 +14,7 @@ from crdt.classes import frozen
 from mesh.api.embedded import Node
 from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
-from mesh.api.sdk.run import RUNNING
+from mesh.api.sdk.runs.run import RUNNING
 from mesh.api.sdk.session import Session
 from mesh.core.answers import NO, REPEAT
 from mesh.core.errors import UsageError
@@ -25,12 +25,12 @@ from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
 from mesh.testing.virtual.turns import Turns
-from mesh.worknode.endings import Left, Rest
-from mesh.worknode.parts import current_part
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.suspension import ENDLESS_MS
-from mesh.worknode.text import id_text, parse_nanoseconds
+from mesh.worknode.backlog.endings import Left, Rest
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.resumption.parts import current_part
+from mesh.worknode.resumption.suspension import ENDLESS_MS
+from mesh.worknode.syntax.text import id_text, parse_nanoseconds
 
 #: A task is stuck if it has snoozed this often in a row without beginning a step. A guess.
 IDLE_SNOOZES_MAX: Final = 20

@@ -17,18 +17,18 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
-from mesh.features.reporting.ready_times import ready_since_ms
-from mesh.features.reporting.waits import Waits
+from mesh.features.reporting.progress.ready_times import ready_since_ms
+from mesh.features.reporting.waiting.waits import Waits
 from mesh.features.tasks.outcomes.results import BODY
 from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
 from mesh.testing.records import Cause, Wait
 from mesh.testing.verdict import FINALLY, Verdict
-from mesh.worknode.inputs import joined_text
-from mesh.worknode.mailbox import messages_of
-from mesh.worknode.names import ancestors_of, path_of, short_id
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of, path_of, short_id
+from mesh.worknode.resumption.mailbox import messages_of
+from mesh.worknode.swarms.inputs import joined_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: A wait is long if it lasts this many heartbeats.
 _LONG_BEATS: Final = 2

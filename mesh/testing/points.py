@@ -8,11 +8,11 @@ from typing import Final, NoReturn
 import anyio
 
 from crdt.classes import frozen
-from mesh.api.sdk import failures
+from mesh.api.sdk.raised import failures
 from mesh.api.sdk.replay.line import Line
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.replay.traffic import Traffic
-from mesh.api.sdk.run import Run
+from mesh.api.sdk.runs.run import Run
 from mesh.core import step_keys
 
 #: How long a stop waits for the other running steps. The wait is limited, since they may be waiting

@@ -19,9 +19,9 @@ import trio
 from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.connection import Connection
+from mesh.api.sdk.process.termination import EXIT_S_MAX, Termination
 from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.state import SessionState
-from mesh.api.sdk.termination import EXIT_S_MAX, Termination
 from mesh.core.errors import UsageError
 from mesh.testing.virtual.turns import GROUP, Group
 

@@ -20,10 +20,10 @@ from mesh.api.embedded import with_services
 from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.app.handlers import Handler as DeclaredHandler
 from mesh.api.sdk.documents import Worknode
-from mesh.api.sdk.failures import members
+from mesh.api.sdk.raised.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.checks import StepPolicy
-from mesh.api.sdk.serving import check_handler
+from mesh.api.sdk.runs.serving import check_handler
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.api.sdk.work import Handler
@@ -36,7 +36,7 @@ from mesh.testing.attendant import Attendant, RehearsalFailed
 from mesh.testing.points import Interrupter, Point
 from mesh.testing.virtual.patches import virtual_time
 from mesh.testing.virtual.turns import REAL, Turns, patiently
-from mesh.worknode.parts import KIND as PART_KIND
+from mesh.worknode.resumption.parts import KIND as PART_KIND
 
 #: The default of `limit`: about half a minute for a handler whose steps take no time.
 POINTS_MAX: Final = 100

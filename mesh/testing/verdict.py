@@ -10,7 +10,7 @@ from typing import Final
 
 from crdt.classes import field, frozen
 from mesh.core.durations import span
-from mesh.features.reporting.repeat_advice import (
+from mesh.features.reporting.finished.repeat_advice import (
     DECLARE_ONCE,
     DESPITE_MAJORITY,
     DESPITE_SHARE,

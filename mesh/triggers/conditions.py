@@ -9,16 +9,16 @@ from crdt.classes import define, field
 from mesh.triggers.control import View
 from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger, names_stage
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.parts import current_part
-from mesh.worknode.predicate import Predicate
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import Store
-from mesh.worknode.task import row_of
-from mesh.worknode.text import Json
-from mesh.worknode.view import LazyView, Views, kind_of
+from mesh.worknode.backlog.task import row_of
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import LazyView, Views, kind_of
+from mesh.worknode.resumption.parts import current_part
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import Json
 
 
 @define

@@ -18,7 +18,7 @@ from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.writes import Write
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.reading import Readable
+from mesh.worknode.lookup.reading import Readable
 
 #: The delay between the turns of two nodes, long enough for an entry to reach every node.
 STAGGER_MS: Final = 5_000

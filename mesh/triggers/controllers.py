@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.triggers.control import Controller
 from mesh.triggers.escalations import Escalations
 from mesh.triggers.triggers import Triggers
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
 
 
 def controllers_of(store: Store) -> tuple[Controller, ...]:

@@ -21,7 +21,7 @@ from zoneinfo import ZoneInfo
 
 from crdt.classes import frozen
 from mesh.core.errors import Mistake, UsageError
-from mesh.worknode.text import parse_duration
+from mesh.worknode.syntax.text import parse_duration
 
 #: All firings missed within this time are caught up, as cron does when the clock jumps ahead. Of
 #: older ones, only the last is.

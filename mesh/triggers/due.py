@@ -13,11 +13,11 @@ from mesh.core.errors import UsageError
 from mesh.triggers.cron import Firing, missed_firings
 from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
 from mesh.triggers.trigger import Trigger, read_trigger
-from mesh.worknode import declared
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.pruned import was_created
-from mesh.worknode.reading import Readable
+from mesh.worknode.items import declared
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.lookup.reading import Readable
+from mesh.worknode.resumption.pruned import was_created
 
 
 @frozen

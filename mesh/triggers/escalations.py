@@ -25,14 +25,14 @@ from mesh.triggers.conditions import ConditionEvaluator, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
-from mesh.worknode.overlaps import CREATED_BY
-from mesh.worknode.pruned import was_created
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.store import Store
-from mesh.worknode.text import node_of, to_json
-from mesh.worknode.unfinished import unfinished_below
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.overlaps import CREATED_BY
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of, is_archived, short_id, title_of
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.lookup.unfinished import unfinished_below
+from mesh.worknode.resumption.pruned import was_created
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import node_of, to_json
 
 KIND: Final = "alert"
 #: The field that sets the escalation path for a subtree.

@@ -2,7 +2,7 @@
 Which tasks the trigger of a handler's `on_failure` must look at, besides those that have changed.
 
 Such a trigger evaluates no condition, since each change of each of an app's tasks would cost a view
-of that task. `mesh.worknode.declared` has the rounds by which it fires once for each failure.
+of that task. `mesh.worknode.items.declared` has the rounds by which it fires once for each failure.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.worknode import stops
 from mesh.worknode.backlog.backlog import Backlog
+from mesh.worknode.decisions import stops
 
 
 @define(eq=False)

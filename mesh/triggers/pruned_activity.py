@@ -15,11 +15,11 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.triggers.effects import is_created_by
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.reading import Readable
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import Store
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.lookup.reading import Readable
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import Store
 
 #: Rows of a trigger's id and a time in ms.
 NOTE: Final = "activity"

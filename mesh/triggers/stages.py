@@ -15,11 +15,11 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.stage import Stage
-from mesh.worknode.stops import pause_written_hlc
-from mesh.worknode.suspension import ENDLESS_MS
-from mesh.worknode.task_state import ENDED
+from mesh.worknode.decisions.stops import pause_written_hlc
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.resumption.suspension import ENDLESS_MS
+from mesh.worknode.state.task_state import ENDED
 
 
 def stage_changed_ms(backlog: Backlog, task: WorknodeId, now_ms: int) -> int:

@@ -21,11 +21,11 @@ from crdt.cells import SET, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.triggers.cron import Firing
-from mesh.worknode.declared import CREATE_DECLARED, CREATE_ON_FAILURE, trigger_id
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.store import Store
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.items.declared import CREATE_DECLARED, CREATE_ON_FAILURE, trigger_id
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import Json, to_json
 
 KIND: Final = "trigger"
 #: The program that it starts on its owner's machine. Only that node can write the field.

@@ -29,17 +29,17 @@ from mesh.triggers.failures import EndingSwarms
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
-from mesh.worknode.markers import OF_RESTART, marker_kind
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.parts import address_of, current_part
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import COMPLETED, FREE, is_status_change
-from mesh.worknode.text import id_text
-from mesh.worknode.unfinished import unfinished_below
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.markers import OF_RESTART, marker_kind
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.lookup.unfinished import unfinished_below
+from mesh.worknode.resumption.parts import address_of, current_part
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import COMPLETED, FREE, is_status_change
+from mesh.worknode.syntax.text import id_text
 
 #: Active triggers per mesh that watch items. Further ones do not fire. Schedules do not count.
 TRIGGERS_MAX: Final = 1_024

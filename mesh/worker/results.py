@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from mesh.features.runs.worker_queue import WorkerClaim
     from mesh.features.tasks.claiming.ready import BacklogCounts
     from mesh.features.tasks.steering.steering import Instructions
-    from mesh.worknode.names import WorknodeRef
+    from mesh.worknode.lookup.names import WorknodeRef
 
 Args = Mapping[str, Any]
 

@@ -31,7 +31,7 @@ from mesh.core.writes import (
 from mesh.replica.repair.recovery import META_SET_ASIDE, decode_set_aside
 from mesh.replica.write.pending import decode_row
 from mesh.replica.write.writer import Submitted
-from mesh.worknode.store import STATUS
+from mesh.worknode.state.store import STATUS
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from attrs import define
 from capability import ops
 from crdt.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from mesh.core.records import PutEntry, Record
-from mesh.worknode import reading
+from mesh.worknode.lookup import reading
 from simulations.checkers.caches import stale_grants
 from simulations.checkers.checker import Checker
 from simulations.intruder import Intruder, IntruderOp

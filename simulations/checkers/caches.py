@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from attrs import evolve
 
-from mesh.worknode.routine import routine_kind
-from mesh.worknode.task import general_row, row_of
+from mesh.worknode.backlog.task import general_row, row_of
+from mesh.worknode.state.routine import routine_kind
 
 if TYPE_CHECKING:
     from mesh.replica.replica import Replica
-    from mesh.worknode.store import Store
+    from mesh.worknode.state.store import Store
 
 
 def stale_inheritance(store: Store) -> Iterator[str]:

@@ -18,7 +18,7 @@ from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
     from mesh.core.events import Event
-    from mesh.worknode.store import Store
+    from mesh.worknode.state.store import Store
     from simulations.host import Host
 
 #: One in this many items is followed, since each read costs as much as hashing it.

@@ -8,8 +8,8 @@ from attrs import define
 
 from capability.ids import WorknodeId
 from crdt.cells import dot_entry
-from mesh.worknode.reading import register
-from mesh.worknode.store import PROGRESS
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.state.store import PROGRESS
 from simulations.checkers.checker import Checker
 from simulations.checkers.starts import components_of
 

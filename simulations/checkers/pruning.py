@@ -42,9 +42,9 @@ from mesh.replica.pruning.choice import is_task
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import has_seen
-from mesh.worknode.approval import unmet_gates
-from mesh.worknode.record import STUB
-from mesh.worknode.store import Store
+from mesh.worknode.decisions.approval import unmet_gates
+from mesh.worknode.state.record import STUB
+from mesh.worknode.state.store import Store
 from simulations.checkers.checker import Checker
 from simulations.checkers.task_state import view_task
 from simulations.pruned_history import History, generation_of

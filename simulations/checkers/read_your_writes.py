@@ -32,8 +32,8 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.writer import Submitted
-from mesh.worknode import reading
-from mesh.worknode.store import STATUS
+from mesh.worknode.lookup import reading
+from mesh.worknode.state.store import STATUS
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from attrs import define, evolve, field, frozen
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
 from crdt.cells import dot, dot_entry
-from mesh.worknode import task_state as rules
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Step, TaskState
+from mesh.worknode.state import task_state as rules
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import Step, TaskState
 from simulations.checkers.acknowledgements import Acknowledgements
 from simulations.checkers.checker import Checker
 from simulations.watch import Watcher

@@ -17,12 +17,12 @@ from attrs import define
 from capability.ids import TRASH, WorknodeId
 from capability.ops import OP_MOVE
 from mesh.core.records import PutEntry, Record
-from mesh.worknode.gates import gates_over
+from mesh.worknode.lifecycle.gates import gates_over
 from simulations.checkers.caches import stale_inheritance, wrongly_routine
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
-    from mesh.worknode.store import Store
+    from mesh.worknode.state.store import Store
     from simulations.host import Host
 
 #: One in this many moves is checked immediately, which forces the store's deferred redo.

@@ -27,8 +27,8 @@ from mesh.core.records import DeletePending, PutEntry, PutPending, Record
 from mesh.core.writes import AddToSet, Append, Increment, SetRegister
 from mesh.replica.write.pending import Row, decode_row
 from mesh.replica.write.writer import Submitted
-from mesh.worknode import reading
-from mesh.worknode.pruned import PRUNED_RUNS
+from mesh.worknode.lookup import reading
+from mesh.worknode.resumption.pruned import PRUNED_RUNS
 from simulations.checkers.acknowledgements import Acknowledgements, Cell, Item
 from simulations.checkers.checker import Checker
 from simulations.pruned_history import History

@@ -24,9 +24,9 @@ from mesh.replica.pruning.policy import select
 from mesh.replica.pruning.rewrite import Rewrite, fetch_manifest, require_keeper, sign
 from mesh.storage.memory import MemoryStore
 from mesh.worknode.lifecycle.status import status_of
-from mesh.worknode.record import STUB
-from mesh.worknode.redaction import secrets_of
-from mesh.worknode.task_state import ENDED
+from mesh.worknode.state.record import STUB
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.syntax.redaction import secrets_of
 from simulations.faults.sampling import log_uniform
 from simulations.host import RESTART_US, Host
 from simulations.watch import Watcher

@@ -25,10 +25,10 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.pruning.choice import is_task
-from mesh.worknode import gates
-from mesh.worknode.redaction import POINTER, REDACTIONS, redacted_entries
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json
+from mesh.worknode.lifecycle import gates
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, redacted_entries
+from mesh.worknode.syntax.text import from_json
 from simulations.checkers.stale_claims import is_catching_up
 
 if TYPE_CHECKING:

@@ -8,10 +8,10 @@ import pytest
 
 import mesh
 from mesh.core.inputs import Seal
-from mesh.features.reporting import waits
+from mesh.features.reporting.waiting import waits
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.testing import Cluster
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 

@@ -17,7 +17,7 @@ from crdt.hlc import pack
 from crdt.tree import MovableTree, Move
 from mesh.replica.state.authorize import authorize_op as real_judge
 from mesh.replica.state.fold import Fold
-from mesh.worknode.store import Origin, Origins, Store
+from mesh.worknode.state.store import Origin, Origins, Store
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import create, move, put, raw_writer, root_writer
 from tests.mesh.replica.scenario import Scenario

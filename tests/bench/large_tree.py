@@ -23,7 +23,7 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from mesh.worknode.view import LazyView, Views, walk
+from mesh.worknode.items.view import LazyView, Views, walk
 from tests.bench.corpus import Disk, Writer, filled, tasks
 from tests.bench.measure import Curve, Results, Row, best, rss_bytes, timed
 from tests.mesh.replica.world import TODAY_MS, seed

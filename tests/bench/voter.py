@@ -29,7 +29,7 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.bench.members import LOOPBACK
 
 #: The pause between two requests, so that each finds the node idle.

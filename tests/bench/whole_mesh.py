@@ -36,7 +36,7 @@ from capability.verifier import data_of
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.storage import SqliteStore
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 from tests.bench.capacity.nodes import CURRENT, Node, wait_until
 from tests.bench.capacity.report import markdown
 from tests.bench.measure import cpu_s, machine

@@ -24,8 +24,8 @@ from mesh.replica.pruning.rewrite import Rewrite
 from mesh.storage import SqliteStore, sqlite
 from mesh.storage.attempt_logs import log_path
 from mesh.storage.side_readers import DatabaseInUse, side_reader
-from mesh.worknode.reading import register
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.syntax.text import id_text
 from tests.mesh.features.index.inspecting import check_index, contents
 from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, invited, offline, prune, running

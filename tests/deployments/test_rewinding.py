@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 import mesh
-from mesh.worknode import rewinds
-from mesh.worknode.steps import all_steps
-from mesh.worknode.text import id_bytes
+from mesh.worknode.resumption import rewinds
+from mesh.worknode.resumption.steps import all_steps
+from mesh.worknode.syntax.text import id_bytes
 from tests.deployments.desk import open_desk
 from tests.mesh.api.sdk.streams import Page
 

@@ -16,7 +16,7 @@ from attrs import define, field, frozen
 import mesh
 from mesh.api import own_node
 from mesh.features.runs.claim_reaper import release_claims_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests import waiting
 from tests.fleet import seams
 from tests.fleet.network import HERE, PORT, REGIONS, Network, Place

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import trio
 
 from mesh.swarm.shares import weight
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 
 _BATCH_S_MAX = 1_500
 

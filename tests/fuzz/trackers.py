@@ -10,7 +10,7 @@ from mesh.features.imports.batches import BATCH_WRITES_MAX
 from mesh.features.imports.file_text import file_text
 from mesh.features.imports.plan import plan_import
 from mesh.features.imports.records import read_lines
-from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.items.kinds import KindRegistry
 from tests.fuzz.target import KIB, InvariantError, Target
 from tests.mesh.features.tracker import a_node, child, issue, lines, link
 

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 from attrs import frozen
 
 from capability.ids import NodeKey
-from mesh.worknode import host_lists, once
-from mesh.worknode.host_lists import HostList
-from mesh.worknode.hosts import Host, Hosts
+from mesh.worknode.swarms.hosts import Host, Hosts
+from mesh.worknode.tickets import host_lists, once
+from mesh.worknode.tickets.host_lists import HostList
 
 FOUNDER = "a"
 NODES = "abcd"

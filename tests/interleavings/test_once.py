@@ -6,7 +6,7 @@ import pytest
 from attrs import evolve
 
 from mesh.core.inputs import Quorum
-from mesh.worknode import host_lists, once
+from mesh.worknode.tickets import host_lists, once
 from tests.interleavings.model import Rules, Setting, explore
 
 RULES = Rules()

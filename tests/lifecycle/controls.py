@@ -1,8 +1,8 @@
 """A person's controls as steps, on the task, its project or the first subtask of its breakdown."""
 
 from capability.ids import TRASH
-from mesh.worknode import stops
-from mesh.worknode.text import id_bytes
+from mesh.worknode.decisions import stops
+from mesh.worknode.syntax.text import id_bytes
 
 _PAUSING = {"pause": ("pause", {}), "brake": ("pause", {"now": True}), "resume": ("resume", {})}
 #: Each step's operation and arguments. The end of its name says what it acts on.

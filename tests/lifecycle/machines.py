@@ -19,9 +19,9 @@ from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.pruning.rewrite import Rewrite
 from mesh.storage.memory import MemoryStore
 from mesh.swarm.heartbeats import Beats
+from mesh.worknode.backlog.task import RETRY_MS_MAX
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.task import RETRY_MS_MAX
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.replica.world import admit, new_mesh, node_of, seed
 
 PERSON = "@person"

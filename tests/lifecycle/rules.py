@@ -1,10 +1,10 @@
 """The rules of task-life.md, for machines that have met. Each yields what is broken."""
 
 from mesh.features.landing.revert_records import reverts_of
-from mesh.features.reporting.outcomes import outcome_of
+from mesh.features.reporting.finished.outcomes import outcome_of
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle.stop_rules import needs_person
 
 _REOPENINGS = ("reopen", "revert")

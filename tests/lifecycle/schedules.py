@@ -4,8 +4,8 @@ from random import Random
 
 from capability.ids import TRASH
 from mesh.core.errors import MeshError
-from mesh.worknode.pruned import is_spent, needs_review
-from mesh.worknode.text import id_bytes
+from mesh.worknode.resumption.pruned import is_spent, needs_review
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle import controls
 from tests.lifecycle.rules import broken_rules
 from tests.lifecycle.stop_rules import STOP_RULES

@@ -10,7 +10,7 @@ import pytest
 
 from mesh.core.errors import Denied
 from mesh.features.agents.questions import answer_write, approval_write, threads_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle.machines import WORKER, WORKER_GRANT, Machine
 
 CALL = {"key": "call", "era": "0", "confirmation": True, "approver": True, "text": "Refund $30?"}

@@ -9,7 +9,7 @@ from mesh.features.tasks.goals.judgement import judgement_of
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.facts import Fact
 from mesh.worknode.lifecycle.writer import HistoryWriter
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle.clocks import by_the_clock, uses
 from tests.lifecycle.schedules import play
 from tests.lifecycle.world import STARTS, World

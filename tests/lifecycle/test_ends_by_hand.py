@@ -3,8 +3,8 @@
 import pytest
 
 from mesh.core.errors import Denied
-from mesh.features.reporting.incidents import unhandled
-from mesh.worknode.text import id_bytes
+from mesh.features.reporting.finished.incidents import unhandled
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle.schedules import play
 from tests.lifecycle.world import Start, World
 

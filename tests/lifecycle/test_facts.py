@@ -7,14 +7,14 @@ import pytest
 from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
 from mesh.core.writes import Append
 from mesh.features.landing.revert_records import merges_of
-from mesh.features.reporting.outcomes import outcome_of
+from mesh.features.reporting.finished.outcomes import outcome_of
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.encoding import HISTORY, Kind, encode_fact
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.lifecycle.writer import HistoryWriter
-from mesh.worknode.text import from_json, id_bytes
+from mesh.worknode.syntax.text import from_json, id_bytes
 from tests.lifecycle.world import EXTRAS, STARTS, Start, World
 from tests.tiers import tiered
 

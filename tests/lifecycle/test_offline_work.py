@@ -16,7 +16,7 @@ from mesh.features.imports.items import Item, pack
 from mesh.features.pruning.handlers import _archived
 from mesh.operations.context import Context
 from mesh.replica.state.orphans import OrphanIndex
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.lifecycle.machines import Machine
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, Call
 from tests.mesh.features.access.effect_calls import operation_calls

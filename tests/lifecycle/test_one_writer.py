@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 import mesh
-from mesh.worknode import delivery, goals
-from mesh.worknode.lifecycle import encoding
+from mesh.worknode.lifecycle import delivery, encoding, goals
 
 pytestmark = pytest.mark.full
 

@@ -4,7 +4,7 @@ import pytest
 
 from mesh.features.tree.work_log import work_log
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.lifecycle.world import STARTS, World
 
 

@@ -19,8 +19,8 @@ from mesh.features.tasks.claiming.claims import prepare_claim
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.features.tasks.goals import judgement
 from mesh.operations.context import Context
-from mesh.worknode.gates import check_id, checked_task
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.gates import check_id, checked_task
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.lifecycle import controls
 from tests.lifecycle.machines import Machine
 

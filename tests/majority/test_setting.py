@@ -5,8 +5,8 @@ import pytest
 from mesh.core.errors import Denied, UsageError
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.worknode.hosts import hosts_named_by
-from mesh.worknode.text import id_bytes
+from mesh.worknode.swarms.hosts import hosts_named_by
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 

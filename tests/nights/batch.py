@@ -12,9 +12,9 @@ INVARIANT = "a batch displaces nothing from the report"
 LIMIT = 3
 _LIMITS = (
     "query.reports.NAMED_MAX",
-    "reporting.account.READ_MAX",
-    "reporting.account.REMARKS_MAX",
-    "reporting.account.LISTED_MAX",
+    "reporting.finished.account.READ_MAX",
+    "reporting.finished.account.REMARKS_MAX",
+    "reporting.finished.account.LISTED_MAX",
 )
 _LISTS = ("last", "finished_work", "flagged", "returned", "reverted", "goals", "failed")
 _COUNTS = ("landings", "changed_tests", "changed_checks")

@@ -10,10 +10,10 @@ import trio
 
 from crdt.hlc import milliseconds
 from mesh.core.limits import BEAT_MS
-from mesh.worknode import stops
-from mesh.worknode.gates import checked_task
-from mesh.worknode.task_state import LOST
-from mesh.worknode.text import id_bytes
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.state.task_state import LOST
+from mesh.worknode.syntax.text import id_bytes
 
 REQUEST_S, REQUEST_TOKENS = 4, 1_000
 #: How long agents may go on once the limit is reached, and once their node knows of the brake.

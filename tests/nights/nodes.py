@@ -23,7 +23,7 @@ from mesh.operations.envelope import dump
 from mesh.operations.version import VERSION
 from mesh.transport.routes import DIRECT, Routes
 from mesh.transport.tcp import DIAL_S_MAX, DialError
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 
 LATENCY_S = 0.02
 

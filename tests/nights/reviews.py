@@ -7,8 +7,8 @@ from collections import Counter, defaultdict
 from functools import partial
 from random import Random
 
-from mesh.worknode.gates import checked_task
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.nights.programs import BREAKS_CHECK
 
 _FINDING = "Be brief"

@@ -99,7 +99,9 @@ def test_a_judge_on_a_stale_checkout_is_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.features.reporting.outcomes.differences", lambda *_, **__: [])
+    monkeypatch.setattr(
+        "mesh.features.reporting.finished.outcomes.differences", lambda *_, **__: []
+    )
     night = Night(0, tmp_path, [], route="mesh", has_lander=True, merge=False)
     night.other_checks.is_drawn = True
     with pytest.raises(Violation, match="only a landing under another check is flagged"):
@@ -134,7 +136,7 @@ def test_a_batch_that_displaces_the_nights_work_is_noticed(tmp_path, monkeypatch
 
 @pytest.mark.full
 def test_a_report_that_misses_finished_work_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.features.reporting.work._is_finished", lambda *_: False)
+    monkeypatch.setattr("mesh.features.reporting.progress.work._is_finished", lambda *_: False)
     monkeypatch.setattr("tests.nights.reports.EVERY_S", 0)
     night = Night(0, tmp_path, [], route="push", agent=None, has_gate=True)
     night.reviews.is_drawn = False
@@ -144,7 +146,9 @@ def test_a_report_that_misses_finished_work_is_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.full
 def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.features.reporting.outcomes.missed_corrections", lambda *_: [])
+    monkeypatch.setattr(
+        "mesh.features.reporting.finished.outcomes.missed_corrections", lambda *_: []
+    )
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
     night.reviews.is_drawn = False
     night.corrections.drawn = [
@@ -158,7 +162,7 @@ def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkey
 @pytest.mark.slow
 def test_an_agents_commit_that_is_flagged_as_left_out_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "mesh.features.reporting.outcomes.left_out_of", lambda *_: [(0, "a commit")]
+        "mesh.features.reporting.finished.outcomes.left_out_of", lambda *_: [(0, "a commit")]
     )
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
     with pytest.raises(Violation, match="only a person's work is flagged as left out"):
@@ -188,8 +192,12 @@ def test_a_worker_that_exceeds_its_push_rate_is_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.full
 def test_unflagged_work_that_lands_despite_a_rejection_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.features.reporting.outcomes.overridden_decisions", lambda *_: {})
-    monkeypatch.setattr("mesh.features.reporting.outcomes.missed_rejections", lambda *_: [])
+    monkeypatch.setattr(
+        "mesh.features.reporting.finished.outcomes.overridden_decisions", lambda *_: {}
+    )
+    monkeypatch.setattr(
+        "mesh.features.reporting.finished.outcomes.missed_rejections", lambda *_: []
+    )
     night = Night(1, tmp_path, [], route="mesh", has_lander=False, protect=False)
     night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
     night.planned[1:], night.reviews.picky = [], set()
@@ -242,7 +250,7 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
     ("rule", "tasks", "invariant"),
     [
         ("runs.run_stops.work_ahead", 2, "a costly task yields"),
-        ("policy.spending.per_task_micros", 1, "a limit per task holds"),
+        ("budgets.spending.per_task_micros", 1, "a limit per task holds"),
         ("tasks.claiming.search.awaits_its_machine", 1, "a stopped task returns to its session"),
     ],
 )

@@ -4,7 +4,7 @@ import pytest
 
 import mesh
 from mesh.core.step_keys import once_key
-from mesh.worknode.counterparts import Counterparts
+from mesh.worknode.tickets.counterparts import Counterparts
 from tests.once.shop import Bank, open_shop, serve_app
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]

@@ -7,7 +7,7 @@ import pytest
 
 import mesh
 from mesh.replica.state.eviction import prepare_snapshot
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.manual import page
 from tests.once.shop import SWARM, Bank, Declined, open_shop, serve_app
 

@@ -27,8 +27,8 @@ from mesh.core.writes import SetRegister
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.worknode.kinds import NS_CONFIG
-from mesh.worknode.schema import Field, Kind
+from mesh.worknode.items.kinds import NS_CONFIG
+from mesh.worknode.items.schema import Field, Kind
 
 HERE = Path(__file__).parent
 #: Keys of `status` that depend on the home rather than on the time.

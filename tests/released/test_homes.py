@@ -12,7 +12,7 @@ from crdt.cells import REGISTER, RegisterCell
 from mesh.api.offline import perform
 from mesh.node.node import open_node
 from mesh.storage.salvage import salvage
-from mesh.worknode.store import STATUS
+from mesh.worknode.state.store import STATUS
 from tests.released.compare import differences
 from tests.released.home import HERE, extract, views
 

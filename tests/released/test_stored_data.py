@@ -15,7 +15,7 @@ from mesh.api.offline import perform
 from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.storage import Home
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.integrations.conftest import model  # noqa: F401 - a fixture
 from tests.mesh.integrations.desk import results as tool_results
 from tests.mesh.integrations.frameworks import FRAMEWORKS

@@ -5,7 +5,7 @@ from functools import cache
 import pytest
 
 from capability import data_body, ops
-from mesh.worknode.origins import Origins
+from mesh.worknode.state.origins import Origins
 from tests.released import verdicts
 from tests.released.release import release_python
 from tests.tiers import tiered

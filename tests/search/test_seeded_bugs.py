@@ -36,7 +36,7 @@ def awaiting(value):
 #: By the checker that finds it.
 BUGS = {
     "minority_starts": Bug(
-        "mesh.worknode.hosts.Hosts.majority",
+        "mesh.worknode.swarms.hosts.Hosts.majority",
         1,
         scenario([["sleep", 5]], (1, "split", "b"), (10, "heal", "b")),
     ),
@@ -67,12 +67,12 @@ BUGS = {
         scenario(LONG_STEP, (1, "kill", "b"), Outage=True),
     ),
     "host_changes": Bug(
-        "mesh.features.policy.majority_setting._require_old_majority",
+        "mesh.features.splits.majority_setting._require_old_majority",
         awaiting(None),
         scenario(NOTHING, (1, "split", "b"), (15, "name_hosts", "b", ["b"]), (20, "heal", "b")),
     ),
     "second_payments": Bug(
-        "mesh.worknode.hosts.Hosts.majority",
+        "mesh.worknode.swarms.hosts.Hosts.majority",
         1,
         scenario(
             NOTHING,
@@ -83,7 +83,7 @@ BUGS = {
         ),
     ),
     "receipts": Bug(
-        "mesh.api.sdk.step_once.value_or_text",
+        "mesh.api.sdk.steps.step_once.value_or_text",
         returning("another text"),
         scenario([["pay", 1, "lost"]])
         | {"events": [{"at": at, "act": "no", "host": "a", "key": "*"} for at in (5, 8)]},

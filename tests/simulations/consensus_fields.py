@@ -20,7 +20,7 @@ from crdt.codec import encode
 from mesh.core.effects import Reply
 from mesh.core.errors import Unknown
 from mesh.core.inputs import DecideValue, Stands
-from mesh.worknode.levels import latest_decision, latest_index, level_of, publish_writes
+from mesh.worknode.system.levels import latest_decision, latest_index, level_of, publish_writes
 from simulations.watch import Violation, Watcher
 from tests.simulations.linearizability import NEVER_US, Change, linearize
 

@@ -26,9 +26,9 @@ from mesh.core.inputs import Decide, PassOn, Revoke
 from mesh.core.writes import AddToSet, ClaimTask, FinishTask, ReleaseTask, SetRegister
 from mesh.replica.authority.revoke import membership_of
 from mesh.replica.rights import is_revoked_from
-from mesh.worknode.record import PERMITS, SUCCESSIONS
-from mesh.worknode.store import STATUS
-from mesh.worknode.voters import FIELD, VOID_HOLDER, nearest_voters
+from mesh.worknode.state.record import PERMITS, SUCCESSIONS
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.system.voters import FIELD, VOID_HOLDER, nearest_voters
 from simulations.faults import FAULTS as ALL_FAULTS
 from simulations.run import recover
 from simulations.strike import draw_schedule

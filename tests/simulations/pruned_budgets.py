@@ -10,11 +10,11 @@ from attrs import define, evolve
 
 from capability.ops import Append
 from mesh.features.agents.usage import USAGE, counted_runs
-from mesh.features.policy.pruned_spending import Amounts, PrunedSpending, spending_notes
+from mesh.features.budgets.pruned_spending import Amounts, PrunedSpending, spending_notes
 from mesh.replica.pruning.choice import Choice
 from mesh.replica.replica import Replica
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.text import to_json
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.syntax.text import to_json
 from simulations.checkers.checker import Checker
 from simulations.host import Host
 from simulations.pruned_history import History

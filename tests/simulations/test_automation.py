@@ -15,10 +15,10 @@ from crdt.cells import SET
 from mesh.core.limits import BEAT_MS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.triggers.effects import ESCALATES
-from mesh.worknode.names import title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import from_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json
 from simulations.clock import WALL_MS_START
 from simulations.faults import FAULTS as ALL_FAULTS
 from simulations.host import Host

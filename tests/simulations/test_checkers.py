@@ -13,7 +13,7 @@ from mesh.engine.wire import encode_message
 from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_LINKS_MAX
 from mesh.gossip.messages import Have, HaveItem, Prune, Push, Roots
 from mesh.replica.write.pending import Row
-from mesh.worknode import reading
+from mesh.worknode.lookup import reading
 from simulations.checkers import writes
 from simulations.checkers.events import Events
 from simulations.checkers.logs import Timestamps

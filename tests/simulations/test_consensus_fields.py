@@ -10,7 +10,7 @@ from capability.ops import NS_CONFIG
 from capability.permit import Voters
 from mesh.consensus.registers import Change, ChangeResult, Registers, key_of
 from mesh.core.writes import Create, SetRegister
-from mesh.worknode.levels import LEVEL_PREFIX, Level
+from mesh.worknode.system.levels import LEVEL_PREFIX, Level
 from simulations.watch import Violation
 from simulations.world import World
 from tests.simulations.consensus_fields import FIELD, ConsensusFieldLoad

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from mesh.core.writes import Create, Increment
-from mesh.worknode import reading
+from mesh.worknode.lookup import reading
 from simulations.doctor import repair
 from simulations.faults import FAULTS
 from simulations.intruder import Intruder

@@ -8,7 +8,7 @@ from capability.ids import CLASS_OWN, own_key, worknode_id
 from capability.ops import NS_SELF
 from capability.permit import Voters
 from mesh.core.writes import Create, SetRegister
-from mesh.worknode.record import VOTERS
+from mesh.worknode.state.record import VOTERS
 from simulations.host import Host
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World

@@ -71,6 +71,6 @@ def test_many_fresh_seeds_hold_and_reach_every_case(record_property):
 
 @pytest.mark.slow
 def test_budgets_notice_a_manifest_without_sums():
-    with patched("mesh.features.policy.pruned_spending:_Sums", "add", always_return(None)):
+    with patched("mesh.features.budgets.pruned_spending:_Sums", "add", always_return(None)):
         violations, _ = run(2)
     assert violations[0].startswith("budgets: ")

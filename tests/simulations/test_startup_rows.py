@@ -11,7 +11,7 @@ from mesh.core.writes import Append, Create, Increment
 from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.write.pending import META_EARLY
 from mesh.replica.write.writer import Submitted
-from mesh.worknode import reading
+from mesh.worknode.lookup import reading
 from simulations.disk import Disk
 from simulations.doctor import repair
 from simulations.host import Host

@@ -13,7 +13,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import Decide
 from mesh.core.writes import Create, SetRegister
 from mesh.gossip import views
-from mesh.worknode.record import VOTERS
+from mesh.worknode.state.record import VOTERS
 from simulations.host import Host
 from simulations.watch import Watcher
 from simulations.world import World

@@ -8,7 +8,7 @@ import pytest
 
 import mesh
 from mesh.api import calls
-from mesh.api.sdk import serving
+from mesh.api.sdk.runs import serving
 from mesh.core.fair_places import FairPlaces
 from tests.apps.shop import open_shop
 

@@ -21,18 +21,18 @@ from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
 from mesh.api.embedded import Node
 from mesh.api.sdk.app.invocations import invocations_of
-from mesh.api.sdk.serving import Dispatcher
-from mesh.features.policy.spending import is_hard
+from mesh.api.sdk.runs.serving import Dispatcher
+from mesh.features.budgets.spending import is_hard
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.write.plan import Planner
-from mesh.worknode.declared import handler_of
-from mesh.worknode.hosts import majority_of
-from mesh.worknode.locks import LOCK
-from mesh.worknode.parts import has_ever_restarted
-from mesh.worknode.steps import STEPS
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.tenants import tenant_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.backlog.locks import LOCK
+from mesh.worknode.items.declared import handler_of
+from mesh.worknode.resumption.parts import has_ever_restarted
+from mesh.worknode.resumption.steps import STEPS
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.swarms.hosts import majority_of
+from mesh.worknode.swarms.tenants import tenant_of
+from mesh.worknode.syntax.text import id_bytes
 
 NODE = "a"
 #: The plain twin sleeps for this long between two rounds of its work.

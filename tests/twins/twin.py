@@ -18,7 +18,7 @@ from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
 from mesh.testing import Cluster
 from mesh.testing.virtual.turns import patiently
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.twins.answers import Names
 from tests.twins.features import NODE, PAUSE_S, Feature
 

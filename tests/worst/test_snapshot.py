@@ -21,7 +21,7 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
 from mesh.replica.state.snapshot import dump
 from mesh.storage import Home, SqliteStore
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 from tests.crash.homes import converge, signer_of
 from tests.mesh.replica.altered import altered
 from tests.waiting import until

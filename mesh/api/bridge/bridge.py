@@ -27,18 +27,18 @@ from mesh.api.bridge.rows import MESH_ROW_PREFIX, Source, Task, changed, digest
 from mesh.api.bridge.sharing import Divider, read_share, store_share
 from mesh.api.bridge.stores import NOTE, FinalStatus, NewTask, Store
 from mesh.api.sdk.documents import Worknode
-from mesh.api.sdk.helpers import BackgroundTasks
+from mesh.api.sdk.process.helpers import BackgroundTasks
 from mesh.api.sdk.session import Session
 from mesh.core.errors import MeshError, NotFound, PlanViolation, Pruned, Unavailable, Unknown
 from mesh.features.imports.claude_flow.values import STATUSES
 from mesh.features.imports.items import Item, pack
 from mesh.swarm.selection import PROPAGATION_S
-from mesh.worknode.compose import shared_key
-from mesh.worknode.gates import VALIDATE
-from mesh.worknode.goals import BREAKDOWN
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.items.compose import shared_key
+from mesh.worknode.lifecycle.gates import VALIDATE
+from mesh.worknode.lifecycle.goals import BREAKDOWN
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: The agent session under which the bridge claims mesh tasks while Claude Flow offers them.
 SESSION: Final = "claude-flow"

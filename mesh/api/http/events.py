@@ -28,7 +28,7 @@ from mesh.api.http.request import (
     token_of,
     with_error_responses,
 )
-from mesh.api.sdk.stream_events import EVENT_STREAM_TYPE, UNBUFFERED
+from mesh.api.sdk.streams.stream_events import EVENT_STREAM_TYPE, UNBUFFERED
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
 

@@ -26,8 +26,8 @@ from mesh.operations.tokens import (
     is_browser_name,
     unknown,
 )
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text, iso, parse_duration
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.syntax.text import id_text, iso, parse_duration
 
 #: The permission and lifetime of a `mesh ui` sign-in code.
 SIGN_IN_PERMISSION: Final = "enter"

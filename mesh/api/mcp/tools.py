@@ -22,8 +22,8 @@ from mesh.operations.args import McpArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
-from mesh.worknode.error_fingerprint import SAME
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.syntax.error_fingerprint import SAME
 
 #: The maximum length of a result. Agents truncate at about 25,000 tokens.
 RESULT_CHARACTERS_MAX: Final = 40_000

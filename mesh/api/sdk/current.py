@@ -22,11 +22,11 @@ import anyio.to_thread
 
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Stopped, log_warning
-from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.scopes import Scope
-from mesh.api.sdk.run import RUNNING, STOPPED_HINT
-from mesh.api.sdk.step_waits import Receive
+from mesh.api.sdk.runs.handler_context import HANDLING
+from mesh.api.sdk.runs.run import RUNNING, STOPPED_HINT
+from mesh.api.sdk.steps.step_waits import Receive
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
 
 #: If the event loop accepts no call from a thread for this long, an async handler is probably

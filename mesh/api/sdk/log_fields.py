@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from mesh.api.sdk.observer import IN_STEP, LogFields
-from mesh.api.sdk.run import CURRENT
+from mesh.api.sdk.runs.observer import IN_STEP, LogFields
+from mesh.api.sdk.runs.run import CURRENT
 
 _OUTSIDE_A_RUN: Final = dict.fromkeys(LogFields.__annotations__)
 

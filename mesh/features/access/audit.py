@@ -31,10 +31,10 @@ from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
-from mesh.worknode.names import WorknodeRef, short_id, title_of
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text, iso
-from mesh.worknode.view import Views
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Views
+from mesh.worknode.lookup.names import WorknodeRef, short_id, title_of
+from mesh.worknode.syntax.text import id_text, iso
 
 #: An entry id or a prefix of one. Node ids look the same and take precedence.
 _ENTRY: Final = re.compile(r"[0-9a-f]{8,64}")

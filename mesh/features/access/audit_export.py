@@ -24,8 +24,8 @@ from mesh.features.access.history import Change
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.names import WorknodeRef
-from mesh.worknode.text import iso
+from mesh.worknode.lookup.names import WorknodeRef
+from mesh.worknode.syntax.text import iso
 
 FORMAT: Final = "worknode-mesh audit 1"
 #: Maximum entries and headers per file, which bounds its size and the export time. An estimate.

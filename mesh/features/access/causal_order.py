@@ -10,9 +10,9 @@ from mesh.operations.args import OrderArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import seen_before
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import iso
-from mesh.worknode.view import Views
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Views
+from mesh.worknode.syntax.text import iso
 
 #: Minimum number of hex digits for text to be read as an entry id rather than a Worknode.
 _DIGITS_MIN = 12

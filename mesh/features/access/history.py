@@ -22,14 +22,14 @@ from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.rejections import describe_rejection
-from mesh.worknode.bookkeeping import BOOKKEEPING
-from mesh.worknode.levels import DECISIONS
-from mesh.worknode.resolve import resolve
-from mesh.worknode.schema import NAMESPACE_NAMES
-from mesh.worknode.store import Store
-from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
-from mesh.worknode.text_versions import is_about_edit
-from mesh.worknode.view import Views
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.schema import NAMESPACE_NAMES
+from mesh.worknode.items.view import Views
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.bookkeeping import BOOKKEEPING
+from mesh.worknode.syntax.text import TRASH_NAME, Json, id_text, iso, to_json
+from mesh.worknode.syntax.text_versions import is_about_edit
+from mesh.worknode.system.levels import DECISIONS
 
 #: The reason shown for a valid move that had no effect.
 CYCLE_REASON: Final = "it would form a cycle with an older move"

@@ -30,8 +30,8 @@ from mesh.replica.authority.reusable import Reusable
 from mesh.replica.authority.rotate import sign_revocations
 from mesh.replica.replica import Replica
 from mesh.replica.transient import current_members
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
+from mesh.worknode.system.node_profile import MemberRef
 
 #: How long the comparison with a peer may take. A guess.
 _SYNC_S_MAX: Final = 10.0

@@ -21,7 +21,7 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.authority.reusable import Reusable, exchanged_for
 from mesh.replica.authority.revoke import delegated_grants, may_revoke
-from mesh.worknode.node_profile import MemberRef
+from mesh.worknode.system.node_profile import MemberRef
 
 
 class StayingMember(MemberRef):

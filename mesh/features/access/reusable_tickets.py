@@ -23,8 +23,8 @@ from mesh.replica.authority.reusable import (
     reusable_tickets,
 )
 from mesh.replica.transient import current_members
-from mesh.worknode.names import path_of
-from mesh.worknode.text import iso
+from mesh.worknode.lookup.names import path_of
+from mesh.worknode.syntax.text import iso
 
 #: How long `invite` and `revoke` wait for connected admitters to receive their entry. A guess.
 REACH_S: Final = 3.0

@@ -12,8 +12,8 @@ from capability.ledger import Ledger
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.transient import lasting_members
-from mesh.worknode.names import path_of
-from mesh.worknode.text import iso
+from mesh.worknode.lookup.names import path_of
+from mesh.worknode.syntax.text import iso
 
 #: `mesh doctor` warns this long before a grant expires. A guess: longer than a weekend.
 EXPIRY_WARNING_MS: Final = 7 * 86_400_000

@@ -18,11 +18,11 @@ from mesh.node.invitations import delegable
 from mesh.operations.args import GrantArgs, RestrictArgs, RoleArgs, RolesArgs
 from mesh.operations.context import Context
 from mesh.replica.write.grants import LABEL_CHARACTERS
-from mesh.worknode.fuzzy_match import as_choice
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
-from mesh.worknode.text import iso, parse_duration
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.syntax.fuzzy_match import as_choice
+from mesh.worknode.syntax.text import iso, parse_duration
+from mesh.worknode.system.node_profile import MemberRef
+from mesh.worknode.system.roles import ROLE_PREFIX, Role, role_of, roles_of
 
 #: Default permissions and lifetime of a grant for one item, when no role is named.
 TASK_PERMS: Final = permissions.READ | permissions.WRITE

@@ -12,8 +12,8 @@ from mesh.features.agents.attempts import Attempt
 from mesh.node.node import Node
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import FILES, TAKEN_OVER, SessionRecord
-from mesh.worknode.names import is_archived
-from mesh.worknode.text import id_bytes
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.syntax.text import id_bytes
 
 
 class SessionView(TypedDict):

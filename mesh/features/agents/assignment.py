@@ -14,8 +14,8 @@ from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.fuzzy_match import searchable
 
 
 def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:

@@ -17,12 +17,12 @@ from mesh.core.branches import COMMITTED_NOTE
 from mesh.core.writes import Append
 from mesh.features.agents.claim_views import current_delivery
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS, RESULT, reopened_hlc
+from mesh.worknode.lifecycle.delivery import DELIVERED_ATTEMPTS, RESULT, reopened_hlc
 from mesh.worknode.lifecycle.facts import Delivered
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import log, read_fields
-from mesh.worknode.review_claims import ATTEMPT_NOTES
-from mesh.worknode.text import from_json, id_bytes, id_text, node_of, node_value, to_json
+from mesh.worknode.lifecycle.review_claims import ATTEMPT_NOTES
+from mesh.worknode.lookup.reading import log, read_fields
+from mesh.worknode.syntax.text import from_json, id_bytes, id_text, node_of, node_value, to_json
 
 #: The final message of a run that said it was done, that of any other run, and a check's outcome.
 SUMMARY: Final = "summary"

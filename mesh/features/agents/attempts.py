@@ -16,13 +16,13 @@ from mesh.features.agents.worker_versions import recorded_versions
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.runs.ends import EndCause
-from mesh.worknode import task_state
-from mesh.worknode.duplicates import SPLIT
+from mesh.worknode.lifecycle.duplicates import SPLIT
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import log
-from mesh.worknode.review_claims import RETURNS
-from mesh.worknode.task_state import TaskState, is_ok
-from mesh.worknode.text import iso, to_json
+from mesh.worknode.lifecycle.review_claims import RETURNS
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.state import task_state
+from mesh.worknode.state.task_state import TaskState, is_ok
+from mesh.worknode.syntax.text import iso, to_json
 
 #: A task that was claimed more often lists only its latest attempts.
 ATTEMPTS_LISTED_MAX: Final = 50

@@ -7,9 +7,9 @@ from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.registry import agent_of, folder, process_of
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.text import Json, id_text
-from mesh.worknode.view import WorknodeView, kind_of
+from mesh.worknode.items.view import WorknodeView, kind_of
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.syntax.text import Json, id_text
 
 
 def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) -> WorknodeView:

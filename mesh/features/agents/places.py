@@ -26,7 +26,7 @@ from crdt.tree import Move, MoveKey
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.replica.write.session_grants import restricting
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
 
 
 @define

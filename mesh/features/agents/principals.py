@@ -17,10 +17,10 @@ from mesh.operations.context import Context
 from mesh.replica.authority.revoke import membership_of, session_grants_of
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import revoked_by
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import short_id
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.text import id_text, iso
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import id_text, iso
+from mesh.worknode.system.node_profile import MemberRef
 
 #: The shortest prefix that is taken for a key or an id.
 _PREFIX_CHARACTERS_MIN: Final = 4

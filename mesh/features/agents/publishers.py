@@ -11,8 +11,8 @@ from crdt.classes import define, field
 from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.node_profile import profile_id
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.system.node_profile import profile_id
 
 
 @define(eq=False)

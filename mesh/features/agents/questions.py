@@ -42,12 +42,12 @@ from mesh.features.agents.places import approval_counts
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.bookkeeping import APPROVALS
-from mesh.worknode.delivery import QUESTION
+from mesh.worknode.lifecycle.delivery import QUESTION
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import log, register
-from mesh.worknode.text import Json, from_json, iso, to_json
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import log, register
+from mesh.worknode.syntax.bookkeeping import APPROVALS
+from mesh.worknode.syntax.text import Json, from_json, iso, to_json
 
 COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}

@@ -23,8 +23,11 @@ from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.storage import local_agents
 from mesh.storage.local_agents import LocalAgent
-from mesh.worknode.folders import folder_writes
-from mesh.worknode.node_profile import (
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
+from mesh.worknode.system.folders import folder_writes
+from mesh.worknode.system.node_profile import (
     AGENT_PROCESS,
     AGENT_SESSION,
     FOLDER,
@@ -32,9 +35,6 @@ from mesh.worknode.node_profile import (
     folder_of,
     profile_id,
 )
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import Json, from_json, id_text, to_json
 
 _REGION: Final = "region"
 #: Marks an agent that takes its tasks with the SDK's `work()` or `serve`, and so is a worker.

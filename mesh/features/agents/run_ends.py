@@ -18,8 +18,8 @@ from mesh.features.agents.authority import permission_filter
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.runs.ends import ENDS, EndCause
-from mesh.worknode.duplicates import RUN_ENDS
-from mesh.worknode.reading import log
+from mesh.worknode.lifecycle.duplicates import RUN_ENDS
+from mesh.worknode.lookup.reading import log
 
 DETAIL_CHARACTERS_MAX: Final = 300
 

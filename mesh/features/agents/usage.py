@@ -19,13 +19,13 @@ from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import checked_task
-from mesh.worknode.parts import is_closing, last_part
-from mesh.worknode.reading import log
-from mesh.worknode.review_claims import USAGE, delivering_claims, review_claims
-from mesh.worknode.routine import routine_kind
-from mesh.worknode.task_state import LOST, Step, TaskState, is_ok, sort_key
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.review_claims import USAGE, delivering_claims, review_claims
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.resumption.parts import is_closing, last_part
+from mesh.worknode.state.routine import routine_kind
+from mesh.worknode.state.task_state import LOST, Step, TaskState, is_ok, sort_key
+from mesh.worknode.syntax.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
 MICROS_PER_USD: Final = 1_000_000

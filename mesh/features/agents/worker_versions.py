@@ -20,9 +20,9 @@ from mesh.features.agents.usage import runs_of
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.storage.worker_status import VERSION_CHARACTERS_MAX
-from mesh.worknode.bookkeeping import WORKER_VERSIONS
-from mesh.worknode.parts import is_closing, last_part
-from mesh.worknode.reading import log
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.resumption.parts import is_closing, last_part
+from mesh.worknode.syntax.bookkeeping import WORKER_VERSIONS
 
 
 def version_writes(context: Context, task: WorknodeId, version: str | None) -> list[Write]:

@@ -20,13 +20,13 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.escalations import KIND, PATH, path_of
-from mesh.worknode.compose import checked_title
-from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, node_value, parse_duration
-from mesh.worknode.unfinished import find_below
-from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.items.compose import checked_title
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary, kind_of
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.lookup.unfinished import find_below
+from mesh.worknode.syntax.text import Json, from_json, node_value, parse_duration
 
 
 class EscalationStep(TypedDict):

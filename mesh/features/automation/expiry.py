@@ -32,10 +32,10 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.lifecycle.writer import HistoryWriter
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import id_text
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import id_text
 
 _INTERVAL_S: Final = 1.0
 #: A node releases its own claims this long before its grant expires, while it still may.

@@ -1,4 +1,4 @@
-"""The beginning of a task of `on_failure`. `mesh.worknode.declared` has the rules."""
+"""The beginning of a task of `on_failure`. `mesh.worknode.items.declared` has the rules."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
 from mesh.features.agents.claim_views import failure_reason
-from mesh.features.reporting.unknown_calls import unknown_calls_within
+from mesh.features.reporting.waiting.unknown_calls import unknown_calls_within
 from mesh.features.tasks.managing.shortcuts import cancel
 from mesh.operations.args import AppFailureArgs
 from mesh.operations.context import Context
-from mesh.worknode import declared
-from mesh.worknode.endings import Ending, FailureCause
+from mesh.worknode.backlog.endings import Ending, FailureCause
+from mesh.worknode.items import declared
+from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.writer import REASON
-from mesh.worknode.names import is_archived, short_id
-from mesh.worknode.parts import address_of
-from mesh.worknode.reading import register
-from mesh.worknode.redaction import redacted
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.names import is_archived, short_id
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.resumption.parts import address_of
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import id_text
 
 _BY_SWARM: Final = "its swarm is cancelled"
 

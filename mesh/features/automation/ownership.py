@@ -41,8 +41,8 @@ from mesh.triggers.trigger import (
     read_trigger,
     settings_of,
 )
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.reading import Readable, read_fields
 
 #: The token with which a trigger was last changed.
 _TOKEN: Final = "_token"  # noqa: S105 - a field name

@@ -7,7 +7,7 @@ from typing import Any, Final, cast
 
 from mesh.core.errors import UsageError
 from mesh.operations.args import TriggerAddArgs
-from mesh.worknode.fuzzy_match import alternatives
+from mesh.worknode.syntax.fuzzy_match import alternatives
 
 _DEBUG_STEPS: Final = (
     "1. Run `mesh show {id}` to see what was tried and how it failed.\n"

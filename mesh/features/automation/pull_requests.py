@@ -16,10 +16,10 @@ from mesh.features.policy.authorship import reviewer_writes
 from mesh.features.tasks.steering.answers import record_answer
 from mesh.operations.args import PullRequestResumeArgs, PullRequestReturnArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.text import from_json
 
 _REOPENED: Final = "The pull request has been reopened."
 

@@ -53,18 +53,18 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
-from mesh.worknode import stops
-from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.parts import address_of, has_ever_restarted
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.tenants import TaskRef, task_reference
-from mesh.worknode.text import Json, id_text, node_value
-from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary, kind_of
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import address_of, has_ever_restarted
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.swarms.tenants import TaskRef, task_reference
+from mesh.worknode.syntax.text import Json, id_text, node_value
 
 
 class TaskQuestions(WorknodeSummary):

@@ -22,8 +22,8 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.due import hold_of
 from mesh.triggers.trigger import OWED, Trigger, defining_entries, owed_value, read_trigger
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.store import STATUS
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.state.store import STATUS
 
 #: How many schedules one entry changes.
 _CHANGED_AT_ONCE: Final = 100

@@ -17,7 +17,7 @@ from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.state.eviction import prepare_snapshot
-from mesh.worknode.record import is_evictable
+from mesh.worknode.state.record import is_evictable
 
 #: The delay from a write to the check for a due snapshot. A guess.
 POLL_S: Final = 1.0

@@ -34,7 +34,7 @@ from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import down_peers, resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
-from mesh.features.reporting.majorities import MajorityView, majority_views
+from mesh.features.reporting.problems.majorities import MajorityView, majority_views
 from mesh.features.tasks.managing.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import (
@@ -51,11 +51,11 @@ from mesh.operations.version import VERSION
 from mesh.replica.authority.reusable import Reusable, Terms
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.storage.worker_registry import registrations
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.roles import role_of
-from mesh.worknode.text import iso, parse_duration
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import iso, parse_duration
+from mesh.worknode.system.node_profile import MemberRef
+from mesh.worknode.system.roles import role_of
 
 #: How often `sync --wait` checks whether the digests agree.
 SYNC_POLL_S: Final = 0.05

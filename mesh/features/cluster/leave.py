@@ -17,8 +17,8 @@ from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
 from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
-from mesh.worknode.node_profile import LEFT, NAME, MemberRef, has_left, profile_id
-from mesh.worknode.text import instant_value
+from mesh.worknode.syntax.text import instant_value
+from mesh.worknode.system.node_profile import LEFT, NAME, MemberRef, has_left, profile_id
 
 
 class RenameResult(MemberRef):

@@ -20,8 +20,8 @@ from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
 from mesh.replica.replica import Replica
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
+from mesh.worknode.system.node_profile import MemberRef
 
 
 class RecoverResult(Impact, FounderLegacy):

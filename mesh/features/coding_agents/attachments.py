@@ -10,17 +10,17 @@ from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER, RegisterCell
 from mesh.features.files.retention import is_live
 from mesh.operations.context import Context
-from mesh.worknode.files import (
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs.files import (
     CONTENT,
     FROM_AGENT,
     INTERNAL_ROLES,
     files_of,
 )
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of
+from mesh.worknode.syntax.text import id_text
 
 #: A guess, far above what a prompt lists.
 ATTACHMENTS_MAX: Final = 1_000

@@ -29,16 +29,16 @@ from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.folders import folder_named
-from mesh.worknode.gates import checked_task, lineage
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle import history as lifecycle
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import node_of
-from mesh.worknode.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task, lineage
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import node_of
+from mesh.worknode.system.folders import folder_named
 
 #: Limits that keep a brief small enough for a prompt.
 PARENTS_MAX: Final = 5

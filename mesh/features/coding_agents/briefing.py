@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from mesh.features.coding_agents.prime import Briefing, FinishedTask, PrimedTask
     from mesh.features.memory.handlers import RememberedView
     from mesh.features.memory.messages import MessageView
-    from mesh.worknode.names import WorknodeRef
+    from mesh.worknode.lookup.names import WorknodeRef
 
 #: The budget for the whole text.
 TOKENS_MAX: Final = 1_500

@@ -9,12 +9,12 @@ from capability.ids import WorknodeId
 from mesh.features.tasks.steering.trust import Trust
 from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.context import Context
-from mesh.worknode.gates import checked_task
-from mesh.worknode.goals import is_goal
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.stage import Stage
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.goals import is_goal
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.state.record import CLAIMABLE
 
 #: Guesses: the siblings that a prompt lists, and the children among which they are sought.
 SIBLINGS_MAX: Final = 20

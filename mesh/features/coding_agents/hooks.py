@@ -40,8 +40,8 @@ from mesh.features.policy.plans import check_paths
 from mesh.node.node import Node
 from mesh.operations.args import HookArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.task_state import COMPLETED, FAILED, RELEASED, Step
+from mesh.worknode.lookup.names import short_id, title_of
+from mesh.worknode.state.task_state import COMPLETED, FAILED, RELEASED, Step
 
 #: Sessions whose state is kept; the least recently used are dropped.
 SESSIONS_MAX: Final = 1_024

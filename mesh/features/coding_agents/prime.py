@@ -38,10 +38,10 @@ from mesh.features.tasks.steering.trust import LocalTrust, Trust
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, iso
-from mesh.worknode.view import Authorship
+from mesh.worknode.items.view import Authorship
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, iso
 
 #: Items per section. A test checks that they fit the token budget.
 CLAIMS_MAX: Final = 8

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from mesh.features.agents.claim_views import PartOf
-from mesh.worknode.text import Json
+from mesh.worknode.syntax.text import Json
 
 
 class EventView(TypedDict):

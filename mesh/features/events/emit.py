@@ -14,11 +14,11 @@ from mesh.features.agents.registry import agent_of, agent_writes
 from mesh.features.events.membranes import check_inbound
 from mesh.operations.args import AgentRegisterArgs, EmitArgs
 from mesh.operations.context import Context
-from mesh.worknode.compose import checked_title
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import node_value
-from mesh.worknode.view import WorknodeSummary
+from mesh.worknode.items.compose import checked_title
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.syntax.text import node_value
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: The creation key of the folder of emitted events under the root.
 FOLDER: Final = "events"

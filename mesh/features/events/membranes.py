@@ -25,13 +25,13 @@ from mesh.features.events.documents import EventView
 from mesh.features.query.listing import parse_context
 from mesh.operations.args import MembraneRemoveArgs, MembraneSetArgs, MembraneShowArgs
 from mesh.operations.context import Context
-from mesh.worknode.folders import folder_named
-from mesh.worknode.names import ancestors_of, short_id, title_of
-from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, id_text, node_of, to_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.syntax.text import Json, from_json, id_text, node_of, to_json
+from mesh.worknode.system.folders import folder_named
 
 #: The register that stores a membrane, in the namespace that requires PLAN.
 FIELD: Final = "_membrane"

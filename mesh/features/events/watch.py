@@ -24,16 +24,16 @@ from mesh.operations.access_log import log_access
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.files import is_internal
-from mesh.worknode.names import ancestors_of, short_id, title_of
-from mesh.worknode.parts import part_of
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.redaction import redacted
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
-from mesh.worknode.view import Views, kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Views, kind_of
+from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.outputs.files import is_internal
+from mesh.worknode.resumption.parts import part_of
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import TRASH_NAME, Json, id_text, iso, to_json
 
 #: The keepalive interval for subscribers that ask for one. An estimate: proxies and phones drop
 #: connections that are idle for a minute.

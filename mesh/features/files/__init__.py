@@ -2,7 +2,7 @@
 Files outside the log: attachments, attempt logs and git bundles.
 
 Every member stores the log, so a large file in it would fill every disk. The log has a small record
-of each file (`mesh.worknode.files`). The bytes are in the blob store of a few nodes
+of each file (`mesh.worknode.outputs.files`). The bytes are in the blob store of a few nodes
 (`mesh.storage.blobs`). Other nodes fetch the bytes on demand, and verify them against the record's
 hash.
 

@@ -34,10 +34,16 @@ from mesh.node.node import Node
 from mesh.operations.args import AttachArgs, FileSendArgs, FileUploadArgs
 from mesh.operations.context import Context
 from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
-from mesh.worknode import files
-from mesh.worknode.files import FILE_BYTES_MAX, ROLE_DEFAULT, FileRecord, file_record, files_of
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.outputs import files
+from mesh.worknode.outputs.files import (
+    FILE_BYTES_MAX,
+    ROLE_DEFAULT,
+    FileRecord,
+    file_record,
+    files_of,
+)
+from mesh.worknode.syntax.text import id_text
 
 #: All keys and values of a file's metadata together.
 META_BYTES_MAX: Final = 8 * 1024

@@ -16,10 +16,10 @@ from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import holders
 from mesh.node.file_subjects import file_subject
 from mesh.operations.context import Context
-from mesh.worknode.files import ERASED_BODY, FileRecord, file_record
-from mesh.worknode.reading import register
-from mesh.worknode.result_logs import log_from_result
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.outputs.files import ERASED_BODY, FileRecord, file_record
+from mesh.worknode.outputs.result_logs import log_from_result
+from mesh.worknode.syntax.text import id_text
 
 #: The interval of progress reports, and the pause between two searches for a holder.
 _POLL_S: Final = 0.5

@@ -33,10 +33,10 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.periods import refuse_months
-from mesh.worknode.files import DELETED, PINNED, files_of
-from mesh.worknode.names import path_of
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text, parse_duration
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import path_of
+from mesh.worknode.outputs.files import DELETED, PINNED, files_of
+from mesh.worknode.syntax.text import id_text, parse_duration
 
 _PART_BYTES: Final = 1024 * 1024
 

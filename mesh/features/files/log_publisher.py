@@ -25,9 +25,9 @@ from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.outputs.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: How often the tasks that have changed are looked at.
 POLL_S: Final = 1.0

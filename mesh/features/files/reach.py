@@ -12,11 +12,11 @@ from mesh.features.files.retention import is_kept_elsewhere, is_live, is_permane
 from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.worknode.files import FROM_AGENT, INTERNAL_ROLES, FileRecord, files_of
-from mesh.worknode.gates import lineage
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.reading import read_fields
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs.files import FROM_AGENT, INTERNAL_ROLES, FileRecord, files_of
 
 #: A peer usually has a small file after two seconds. A guess.
 COPY_S_MAX: Final = 10.0

@@ -17,10 +17,10 @@ from mesh.engine.hello import is_member
 from mesh.node import pruned_files
 from mesh.node.node import Node
 from mesh.replica.transient import is_ephemeral
-from mesh.worknode.files import INTERNAL_ROLES, FileRecord
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.node_profile import has_left
-from mesh.worknode.reading import register
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.outputs.files import INTERNAL_ROLES, FileRecord
+from mesh.worknode.system.node_profile import has_left
 
 #: The register, on any item, that sets the retention period of its subtree in seconds.
 KEEP: Final = "_files_keep"

@@ -16,8 +16,8 @@ from mesh.features.files.fetch import ensure_local
 from mesh.features.files.storage import FileStorage
 from mesh.operations.context import Context
 from mesh.storage.blobs import BlobStore, has_content
-from mesh.worknode.files import FileRecord
-from mesh.worknode.names import short_id
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.outputs.files import FileRecord
 
 
 def local_path(context: Context, text: str) -> Path:

@@ -16,9 +16,9 @@ from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage.blobs import BlobInfo, BlobStore
 from mesh.storage.schema import storage_error
-from mesh.worknode.file_index import FileIndex
-from mesh.worknode.files import FileRecord
-from mesh.worknode.result_logs import log_from_result
+from mesh.worknode.outputs.file_index import FileIndex
+from mesh.worknode.outputs.files import FileRecord
+from mesh.worknode.outputs.result_logs import log_from_result
 
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024

@@ -11,10 +11,10 @@ from mesh.features.files.retention import expires_ms, is_live, is_present
 from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.worknode.files import FileRecord, file_record
-from mesh.worknode.names import short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text, iso
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.outputs.files import FileRecord, file_record
+from mesh.worknode.syntax.text import id_text, iso
 
 _HASH: Final = re.compile(r"[0-9a-f]{64}")
 

@@ -29,11 +29,11 @@ from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownAr
 from mesh.operations.context import Context
 from mesh.operations.specs.imports import CLAUDE_FLOW
 from mesh.replica.replica import Replica
-from mesh.worknode.compose import shared_key
-from mesh.worknode.inputs import changes_input
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import title_of
-from mesh.worknode.text import id_text, instant_value, to_json
+from mesh.worknode.items.compose import shared_key
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.lookup.names import title_of
+from mesh.worknode.swarms.inputs import changes_input
+from mesh.worknode.syntax.text import id_text, instant_value, to_json
 
 _FOLDER_SUFFIX: Final = " import"
 

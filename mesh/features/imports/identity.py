@@ -23,9 +23,9 @@ from mesh.features.imports.hierarchy import PARENT
 from mesh.features.imports.items import TitleKeys, title_key
 from mesh.features.imports.records import Issue
 from mesh.features.imports.source_digests import SourceDigests, stored_digests
-from mesh.worknode.compose import shared_key
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.compose import shared_key
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.reading import Readable, read_fields
 
 _NUMBERED: Final = re.compile(r" \(\d+\)$")
 #: Fields that change as work proceeds, and so are of little use for identifying a row.

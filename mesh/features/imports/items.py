@@ -32,9 +32,9 @@ from mesh.features.imports.records import (
     split_at_bytes,
     split_text,
 )
-from mesh.worknode.compose import TITLE_BYTES_MAX, shared_key
-from mesh.worknode.kinds import BUILT_IN_KINDS
-from mesh.worknode.text import from_json, id_bytes, id_text, instant_value
+from mesh.worknode.items.compose import TITLE_BYTES_MAX, shared_key
+from mesh.worknode.items.kinds import BUILT_IN_KINDS
+from mesh.worknode.syntax.text import from_json, id_bytes, id_text, instant_value
 
 #: The size of the items of one import, decompressed.
 ITEMS_BYTES_MAX: Final = 1024 * 1024 * 1024

@@ -48,17 +48,23 @@ from mesh.features.imports.source_digests import (
     stored_digests,
 )
 from mesh.features.imports.statuses import understood_status
-from mesh.worknode.compose import shared_key
-from mesh.worknode.fuzzy_match import is_deferred
-from mesh.worknode.inputs import deferred_for_input
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import is_archived
-from mesh.worknode.pruned import is_spent, was_created
-from mesh.worknode.reading import Readable, log, members, read_fields, register
-from mesh.worknode.schema import Field
-from mesh.worknode.text import instant_value, node_of, node_value, parse_decimal, parse_nanoseconds
-from mesh.worknode.text_versions import VERSION_CELLS, imported_version
-from mesh.worknode.view import comment_key
+from mesh.worknode.items.compose import shared_key
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.schema import Field
+from mesh.worknode.items.view import comment_key
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import Readable, log, members, read_fields, register
+from mesh.worknode.resumption.pruned import is_spent, was_created
+from mesh.worknode.swarms.inputs import deferred_for_input
+from mesh.worknode.syntax.fuzzy_match import is_deferred
+from mesh.worknode.syntax.text import (
+    instant_value,
+    node_of,
+    node_value,
+    parse_decimal,
+    parse_nanoseconds,
+)
+from mesh.worknode.syntax.text_versions import VERSION_CELLS, imported_version
 
 #: Issues between two yields to the event loop, so that an import does not stall the node.
 ISSUES_PER_STEP: Final = 50

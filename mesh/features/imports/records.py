@@ -21,9 +21,9 @@ from mesh.core.limits import TEXT_BYTES_MAX
 from mesh.features.imports.documents import Document, read_documents
 from mesh.features.imports.file_text import file_text
 from mesh.features.imports.statuses import HELD, understood_status
-from mesh.worknode.compose import TITLE_BYTES_MAX
-from mesh.worknode.fuzzy_match import as_choice, choice_of, priority_of
-from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
+from mesh.worknode.items.compose import TITLE_BYTES_MAX
+from mesh.worknode.syntax.fuzzy_match import as_choice, choice_of, priority_of
+from mesh.worknode.syntax.text import from_json, instant_value, parse_nanoseconds
 
 #: Issues per file; further ones are reported and left out.
 ISSUES_MAX: Final = 1_000_000

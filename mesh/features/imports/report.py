@@ -7,7 +7,7 @@ from typing import Final, NotRequired, TypedDict
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.imports.records import Remark, RemarkView
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 
 #: Entries in each list of a report; further ones are only counted.
 REMARKS_MAX: Final = 1_000

@@ -23,7 +23,7 @@ from capability.values import TAG_INSTANT, TAG_LIST, TAG_PAIRS, Value
 from crdt.cells import MULTI
 from crdt.classes import frozen
 from crdt.codec import encode
-from mesh.worknode.reading import Readable, members, register
+from mesh.worknode.lookup.reading import Readable, members, register
 
 #: Hidden fields: the digests, and the source id of the parent that the last import applied.
 DIGESTS_FIELD: Final = "_import"

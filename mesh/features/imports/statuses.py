@@ -11,8 +11,8 @@ import re
 import unicodedata
 from typing import Final
 
-from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred
-from mesh.worknode.kinds import TASK_STATUSES
+from mesh.worknode.items.kinds import TASK_STATUSES
+from mesh.worknode.syntax.fuzzy_match import as_choice, choice_of, is_deferred
 
 HELD: Final = "blocked"
 CLOSED: Final = frozenset({"completed", "cancelled"})

@@ -21,8 +21,8 @@ from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
 from mesh.replica.state.snapshot import FOLD_VERSION_TASKS_ONLY
-from mesh.worknode.kinds import KIND_PREFIX
-from mesh.worknode.redaction import redactions
+from mesh.worknode.items.kinds import KIND_PREFIX
+from mesh.worknode.syntax.redaction import redactions
 
 #: Entries whose ids identify the log. Two logs that differ are very unlikely to end alike.
 _COMPARED_ENTRIES: Final = 64

@@ -28,29 +28,35 @@ from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
-from mesh.worknode.batches import batch_of
-from mesh.worknode.delivery import LAND
-from mesh.worknode.duplicates import Duplication, duplication
-from mesh.worknode.error_fingerprint import fingerprint_of
-from mesh.worknode.files import is_internal
-from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
-from mesh.worknode.gates import checked_task
+from mesh.worknode.backlog.task import Row, row_of
+from mesh.worknode.items.schema import Kind
+from mesh.worknode.items.view import Views, kind_of, status_of
+from mesh.worknode.lifecycle.delivery import LAND
+from mesh.worknode.lifecycle.duplicates import Duplication, duplication
+from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
+from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lifecycle.status import status_of as replayed_status
-from mesh.worknode.names import safe_name, title_of
-from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, last_part, part_of
-from mesh.worknode.reading import FieldReader, read_fields
-from mesh.worknode.record import CLAIMABLE, is_plain_output
-from mesh.worknode.redaction import replace_secrets, secrets_of
-from mesh.worknode.routine import TASK, routine_kind
-from mesh.worknode.schema import Kind
-from mesh.worknode.stage import Stage
-from mesh.worknode.steps import divide_steps, has_steps
-from mesh.worknode.task import Row, row_of
-from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
-from mesh.worknode.text import Json
-from mesh.worknode.unfinished import sibling_key
-from mesh.worknode.view import Views, kind_of, status_of
+from mesh.worknode.lookup.names import safe_name, title_of
+from mesh.worknode.lookup.reading import FieldReader, read_fields
+from mesh.worknode.lookup.unfinished import sibling_key
+from mesh.worknode.outputs.files import is_internal
+from mesh.worknode.resumption.parts import (
+    has_ever_restarted,
+    has_successor,
+    is_closing,
+    last_part,
+    part_of,
+)
+from mesh.worknode.resumption.steps import divide_steps, has_steps
+from mesh.worknode.state.record import CLAIMABLE, is_plain_output
+from mesh.worknode.state.routine import TASK, routine_kind
+from mesh.worknode.state.task_state import COMPLETED, ENDED, Step, is_ok
+from mesh.worknode.swarms.batches import batch_of
+from mesh.worknode.syntax.error_fingerprint import fingerprint_of
+from mesh.worknode.syntax.fuzzy_match import as_choice, searchable, unaccented
+from mesh.worknode.syntax.redaction import replace_secrets, secrets_of
+from mesh.worknode.syntax.text import Json
 
 #: Kinds that `recall` searches.
 MEMORY_KINDS: Final = frozenset({"decision", "issue", "document", "report"})

@@ -26,8 +26,8 @@ from mesh.features.index.spent import parameters
 from mesh.features.index.tables import Facts, Tables
 from mesh.replica.pruning.differences import Difference
 from mesh.storage.index_file import edited_copy
-from mesh.worknode.fuzzy_match import unaccented
-from mesh.worknode.redaction import REDACTED, SECRET_CHARS_MIN
+from mesh.worknode.syntax.fuzzy_match import unaccented
+from mesh.worknode.syntax.redaction import REDACTED, SECRET_CHARS_MIN
 
 #: What follows a secret that was cut off: an ellipsis, or the end of a field.
 _CUTS: Final = "…\n"

@@ -77,11 +77,11 @@ from mesh.storage.index_file import (
     is_damage,
     open_index,
 )
-from mesh.worknode.gates import lineage
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.redaction import secrets_of
-from mesh.worknode.store import PROGRESS, Store
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import PROGRESS, Store
+from mesh.worknode.syntax.redaction import secrets_of
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
 PERIOD_S: Final = 5.0

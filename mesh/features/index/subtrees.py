@@ -18,10 +18,10 @@ from mesh.features.index.service import Index, current_index, ready_index
 from mesh.features.index.spent import parameters
 from mesh.node.node import Node
 from mesh.operations.timeslice import query_slices
-from mesh.worknode.files import is_internal
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.store import Store
-from mesh.worknode.view import walk
+from mesh.worknode.items.view import walk
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.outputs.files import is_internal
+from mesh.worknode.state.store import Store
 
 #: Rows that one statement reads: one or two milliseconds.
 PAGE_ROWS: Final = 1_024

@@ -20,7 +20,7 @@ from mesh.features.index.items import storable
 from mesh.features.index.service import Index
 from mesh.features.index.subtrees import EVERYTHING, Where, key_ranges
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.fuzzy_match import unaccented
+from mesh.worknode.syntax.fuzzy_match import unaccented
 
 #: The most terms of a query that are matched separately.
 WORDS_MAX: Final = 32

@@ -18,9 +18,9 @@ from mesh.operations.args import LandingApprovalsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import OVERRIDE, REVIEWED
+from mesh.worknode.lifecycle.delivery import OVERRIDE, REVIEWED
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 
 class Proposed(TypedDict):

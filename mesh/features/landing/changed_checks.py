@@ -23,12 +23,12 @@ from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.role import FOLDER
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.bookkeeping import RESPONSES
-from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import log, members
-from mesh.worknode.text import iso, to_json
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import log, members
+from mesh.worknode.syntax.bookkeeping import RESPONSES
+from mesh.worknode.syntax.text import iso, to_json
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: The code of the flag and the incident.
 CODE: Final = "old_check_failed"

@@ -40,12 +40,12 @@ from mesh.features.tasks.outcomes.early_result import expect_commit, notes_write
 from mesh.features.tasks.outcomes.returns import last_return
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import from_json, id_text
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json, id_text
 
 #: Items that are searched for the commits of a task's prerequisites.
 SEARCHED_MAX: Final = 2_000

@@ -23,13 +23,13 @@ from mesh.features.tasks.steering.instructions import (
 )
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED
-from mesh.worknode.gates import checked_task
-from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.facts import Rejected
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.goals import is_goal
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import iso
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import iso
 
 #: The cause of a return by `mesh tell --now`.
 CORRECTED: Final = "corrected"

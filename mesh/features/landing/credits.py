@@ -14,11 +14,11 @@ from mesh.features.policy.gates import review_gates
 from mesh.operations.args import LandingCreditsArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED, REVIEWED
-from mesh.worknode.gates import check_id
-from mesh.worknode.goals import is_goal
-from mesh.worknode.names import ancestors_of, title_of
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.delivery import ATTESTED, REVIEWED
+from mesh.worknode.lifecycle.gates import check_id
+from mesh.worknode.lifecycle.goals import is_goal
+from mesh.worknode.lookup.names import ancestors_of, title_of
 
 
 class Credits(TypedDict):

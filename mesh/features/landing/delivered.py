@@ -24,12 +24,12 @@ from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.operations.args import ChangeCheckArgs, GateCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED
-from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.deliveries import Delivery
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.delivery import ATTESTED
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 
 class DeliveredChange(TypedDict):

@@ -27,12 +27,12 @@ from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.files import CONTENT, META, ROLE, FileRecord, files_of
+from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.outputs.files import CONTENT, META, ROLE, FileRecord, files_of
 
 #: The largest patch or check output that is returned. Workers attach no larger ones.
 TEXT_BYTES_MAX: Final = 4 * 1024 * 1024

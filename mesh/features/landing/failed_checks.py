@@ -9,8 +9,8 @@ from capability.ops import NS_WORK
 from mesh.core.writes import Append, Write
 from mesh.features.landing.records import commit_in, landing_key, target_of
 from mesh.replica.replica import Replica
-from mesh.worknode.reading import log
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.syntax.text import from_json, to_json
 
 _LOG: Final = "_failed_checks"
 

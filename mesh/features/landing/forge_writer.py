@@ -26,9 +26,9 @@ from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.args import ForgeWriterArgs
 from mesh.operations.context import Context
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, from_json
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, from_json
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: Each renewal is a log entry. The expiry is for a process that hangs.
 RENEW_MS: Final = 5 * 60_000

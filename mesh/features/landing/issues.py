@@ -12,10 +12,10 @@ from mesh.features.policy.authorship import UNKNOWN_AUTHOR
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.pruned import is_spent, pruned_error
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import from_json
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.resumption.pruned import is_spent, pruned_error
+from mesh.worknode.syntax.text import from_json
 
 
 async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:

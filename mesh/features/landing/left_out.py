@@ -13,10 +13,10 @@ from mesh.features.policy.authorship import reviewer_writes
 from mesh.operations.args import LandingLeftOutArgs, LandingPushArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import log
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.syntax.text import Json, from_json, to_json
 
 #: In a comment, the commit or review that it is about. As a comment, it reaches the next agent.
 _KEY: Final = "left_out"

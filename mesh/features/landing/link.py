@@ -8,9 +8,9 @@ from mesh.features.landing.records import commit_in, require_commit
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.args import LinkArgs, LinkShowArgs
 from mesh.operations.context import Context
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import WorknodeView
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeView
+from mesh.worknode.lookup.reading import read_fields
 
 
 async def link(context: Context, args: LinkArgs) -> WorknodeView:

@@ -9,8 +9,8 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import is_archived
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.state.change_feed import ChangeFeed
 
 #: Decides from a task's own fields whether it is marked.
 Mark = Callable[[Replica, WorknodeId], object]

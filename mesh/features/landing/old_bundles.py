@@ -23,9 +23,9 @@ from mesh.features.files.retention import DAY_S, KEEP_S_DEFAULT, is_present, may
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.files import DELETED, FileRecord, file_record, files_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs.files import DELETED, FileRecord, file_record, files_of
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 _ROLE: Final = "bundle"
 #: The orphans that are deleted in one day.

@@ -29,9 +29,9 @@ from mesh.node.polling import poll
 from mesh.observe.processes import is_running
 from mesh.operations.args import LandingQueueArgs
 from mesh.operations.context import Context
-from mesh.worknode.gates import lineage
-from mesh.worknode.node_profile import has_left
-from mesh.worknode.text import Json, id_text
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.syntax.text import Json, id_text
+from mesh.worknode.system.node_profile import has_left
 
 _FIELD: Final = "_landers"
 _PUSH: Final = "push"

@@ -19,9 +19,9 @@ from mesh.features.landing.pull_requests import is_empty, is_proposed, record_of
 from mesh.features.landing.records import commit_in, landing_of, texts_in
 from mesh.features.tasks.claiming.stacking import layers_of
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 
 class Lower(TypedDict):

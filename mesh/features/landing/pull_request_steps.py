@@ -53,14 +53,14 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_BATCH, TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED
-from mesh.worknode.gates import lineage
+from mesh.worknode.items.resolve import by_prefix, resolve
+from mesh.worknode.lifecycle.delivery import DELIVERED
+from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import by_prefix, resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json
 
 #: A copy of the delivery that the pull request has. It may be merged after it was returned.
 _PROPOSED: Final = "_proposed"

@@ -18,9 +18,9 @@ from mesh.core.writes import SetRegister, Write
 from mesh.features.landing.records import commit_in, mapping_at, text_in, texts_in
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import reopened_hlc
 from mesh.worknode.lifecycle.deliveries import Delivery
-from mesh.worknode.text import Json, from_json
+from mesh.worknode.lifecycle.delivery import reopened_hlc
+from mesh.worknode.syntax.text import Json, from_json
 
 ISSUE: Final = "_issue"
 RECORD: Final = "_pull_request"

@@ -64,12 +64,12 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.storage import spool
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.review_claims import review_claims
-from mesh.worknode.stage import Stage
-from mesh.worknode.stops import LANDING
+from mesh.worknode.decisions.stops import LANDING
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.review_claims import review_claims
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
 
 #: Deliveries in one answer.
 QUEUE_MAX: Final = 1_000

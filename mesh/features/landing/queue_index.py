@@ -20,10 +20,10 @@ from mesh.features.landing.pull_requests import is_proposed, record_of
 from mesh.features.landing.records import WAITING, mapping_at, target_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.stage import Stage
-from mesh.worknode.stops import LANDING
+from mesh.worknode.decisions.stops import LANDING
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.change_feed import ChangeFeed
 
 #: A delivery's priority, its timestamp and its task.
 Rank = tuple[int, int, WorknodeId]

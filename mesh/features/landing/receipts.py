@@ -29,8 +29,8 @@ from mesh.operations.args import LandingReceiptArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import log
-from mesh.worknode.text import Json, from_json, iso, to_json
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.syntax.text import Json, from_json, iso, to_json
 
 _LOG: Final = "_receipts"
 #: Flagged files in one receipt, so that it fits in a field.

@@ -12,10 +12,10 @@ from crdt.cells import REGISTER
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
 from mesh.features.tasks.outcomes.change import CHANGE
-from mesh.worknode.delivery import LAND, LANDED
+from mesh.worknode.lifecycle.delivery import LAND, LANDED
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.text import Json, from_json, id_text, to_json
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
 
 COMMITS: Final = "commits"
 #: The register with the obstacle that a worker or lander has recorded.

@@ -20,14 +20,14 @@ from mesh.features.tasks.claiming.eligibility import REPAIR, REPOSITORY
 from mesh.operations.args import LandingTargetRecordArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import ancestors_of, short_id, title_of
-from mesh.worknode.pruned import is_spent
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.pruned import is_spent
+from mesh.worknode.state.record import CLAIMABLE
 
 REPAIRS: Final = "repairs"
 #: Waiting deliveries that a repair task's description lists.

@@ -20,10 +20,10 @@ from mesh.features.landing.records import (
 from mesh.features.tasks.claiming.eligibility import REVERT
 from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import LAND
+from mesh.worknode.lifecycle.delivery import LAND
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, node_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, node_of
 
 
 class Original(TypedDict):

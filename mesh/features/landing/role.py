@@ -44,12 +44,12 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, id_text
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, from_json, id_text
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 VIA_MESH: Final = "mesh"
 #: The folder below the root that holds the roles and the bundles of target branches.

@@ -31,9 +31,9 @@ from mesh.features.policy.plans import plan_at
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import gates_at, lineage
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.lifecycle.gates import gates_at, lineage
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, to_json
 
 #: The hexadecimal digits of a node's key in a term.
 TERM_KEY_DIGITS: Final = 16

@@ -28,12 +28,12 @@ from mesh.features.landing.records import commit_in, mapping_at, require_commit,
 from mesh.features.landing.role import FOLDER
 from mesh.operations.args import LandingTargetArgs, LandingTargetRecordArgs
 from mesh.operations.context import Context
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json, iso
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json, iso
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 _PREFIX: Final = "_check:"
 #: A paused lander checks again at least every 30 minutes, so an older finding is of one that quit.

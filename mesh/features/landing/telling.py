@@ -18,13 +18,13 @@ from mesh.features.policy.edits import speaks_for_person
 from mesh.features.tasks.steering.instructions import is_handlers, is_workers, version_of
 from mesh.operations.args import TellArgs
 from mesh.operations.context import Context
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import short_id
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import id_bytes
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import id_bytes
 
 Effect = Literal[
     "next_run", "next_turn", "interrupt", "unknown", "inbox", "returned", "return_requested",

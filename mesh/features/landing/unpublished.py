@@ -11,9 +11,9 @@ from mesh.features.landing import role
 from mesh.features.landing.records import mapping_at
 from mesh.operations.args import LanderUnpublishedArgs
 from mesh.operations.context import Context
-from mesh.worknode.folders import folder_named
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import from_json
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json
+from mesh.worknode.system.folders import folder_named
 
 _PREFIX: Final = "_unpublished:"
 

@@ -30,11 +30,11 @@ from mesh.features.landing.target_state import target_state
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.args import LandingWaitArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import from_json, iso
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import from_json, iso
 
 PULL_REQUEST: Final = "pull_request"
 #: A wait that should end by itself, such as an outage, needs a person after this long. A guess.

@@ -11,11 +11,11 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.text import node_value
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.syntax.text import node_value
 
 
 @define(eq=False)

@@ -25,19 +25,19 @@ from mesh.features.memory.index import KINDS, knowledge_index, memory_index
 from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, RecallArgs, RememberArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.worknode.compose import Composed, create_writes, update_writes
-from mesh.worknode.error_fingerprint import SAME, fingerprint_of, headline, is_specific
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.gates import lineage
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import short_id
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import Store
-from mesh.worknode.text import Json, id_text
-from mesh.worknode.view import Authorship, WorknodeSummary, kind_of
+from mesh.worknode.items.compose import Composed, create_writes, update_writes
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Authorship, WorknodeSummary, kind_of
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.error_fingerprint import SAME, fingerprint_of, headline, is_specific
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import Json, id_text
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: The creation key of the memory folder under the root.
 FOLDER: Final = "memory"

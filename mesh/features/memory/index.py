@@ -17,11 +17,11 @@ from mesh.features.index.service import Index, current_index, index_of
 from mesh.features.index.subtrees import Where
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import read_fields
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.syntax.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 
 #: Kinds that are searchable.
 KINDS: Final = MEMORY_KINDS

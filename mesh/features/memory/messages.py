@@ -28,16 +28,16 @@ from mesh.operations.args import InboxArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.triggers.effects import PERSON
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import ancestors_of, title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_messages import FOLDER, RECIPIENTS, task_messages
-from mesh.worknode.text import Json, from_json, id_text, to_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lookup.names import ancestors_of, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.task_messages import FOLDER, RECIPIENTS, task_messages
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: Only this many of the newest messages are checked for being unread.
 RECENT_MAX: Final = 200

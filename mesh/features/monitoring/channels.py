@@ -20,8 +20,8 @@ from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
 from mesh.storage.setup_notices import CHANNELS, Notice
 from mesh.transport.no_proxy import proxy_handler
-from mesh.worknode.redaction import redacted
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import iso
 
 if TYPE_CHECKING:
     from mesh.node.node import Node

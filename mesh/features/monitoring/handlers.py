@@ -16,12 +16,12 @@ from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.features.processes.handlers import is_process, output_of
 from mesh.features.pruning.status import warn_of_pruning
-from mesh.features.reporting import warnings
+from mesh.features.reporting.problems import warnings
 from mesh.operations.args import HealthArgs, LogsArgs
 from mesh.operations.context import Context
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.state.record import CLAIMABLE
 
 
 class ProblemView(TypedDict):

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from mesh.features.monitoring.stats import Scrape
     from mesh.features.monitoring.swarm_metrics import SwarmMetrics
-    from mesh.features.reporting.majorities import MajorityView
+    from mesh.features.reporting.problems.majorities import MajorityView
 
 #: Each metric's section and key in `stats`, its exported name and its help text.
 _GAUGES: Final = (

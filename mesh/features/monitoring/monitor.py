@@ -36,8 +36,8 @@ from mesh.features.monitoring.peer_down import (
     stale_alert_writes,
 )
 from mesh.features.monitoring.senders import is_sender, publish_channels
-from mesh.features.reporting import allowances, setup_needed
-from mesh.features.reporting.mesh_problems import MESH_PROBLEMS
+from mesh.features.reporting.problems import allowances, setup_needed
+from mesh.features.reporting.problems.mesh_problems import MESH_PROBLEMS
 from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NotRequired, TypedDict, cast
 
 from mesh.node.node import Node
-from mesh.worknode.node_profile import MemberRef
+from mesh.worknode.system.node_profile import MemberRef
 
 
 class PeerStatus(MemberRef):

@@ -31,17 +31,17 @@ from mesh.features.reporting.causes import (
     open_alerts,
     raises_alert,
 )
-from mesh.features.reporting.survey import Survey
-from mesh.features.reporting.waits import KINDS, TENANT_BUDGET
+from mesh.features.reporting.waiting.survey import Survey
+from mesh.features.reporting.waiting.waits import KINDS, TENANT_BUDGET
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.triggers.effects import ESCALATES
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.redaction import redacted
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, id_text, iso
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import id_bytes, id_text, iso
 
 if TYPE_CHECKING:
     from mesh.features.reporting.handlers import Report

@@ -38,7 +38,7 @@ from mesh.features.monitoring.channels import (
 )
 from mesh.features.monitoring.notices import KEY_CHARACTERS, Activity, Need, Notice
 from mesh.features.monitoring.senders import channel_digest, sender_rank
-from mesh.features.reporting.survey import Survey
+from mesh.features.reporting.waiting.survey import Survey
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context

@@ -14,10 +14,10 @@ from mesh.features.tasks.goals import file_requests
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.names import short_id
-from mesh.worknode.stage import Stage
-from mesh.worknode.tenants import task_reference
-from mesh.worknode.text import iso
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.swarms.tenants import task_reference
+from mesh.worknode.syntax.text import iso
 
 #: Nodes of 0.11.0 tell only their own questions, so they have no rank among the senders of these.
 TOPIC: Final = "questions"

@@ -32,8 +32,8 @@ from mesh.node.stalls import Stalls
 from mesh.replica.replica import Replica
 from mesh.replica.transient import forgotten, is_ephemeral, lasting_members, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
-from mesh.worknode.folders import ALERTS, folder_named, folder_writes
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes
 
 #: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0

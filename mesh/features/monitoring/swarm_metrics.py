@@ -9,15 +9,15 @@ from typing import get_args
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.timing import Timing
-from mesh.features.reporting.ready_times import ready_since_ms
+from mesh.features.reporting.progress.ready_times import ready_since_ms
 from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.features.runs.run_times import RunTimes
 from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
 from mesh.features.tasks.claiming.eligibility import over_budget
 from mesh.operations.context import Context
-from mesh.worknode.gates import checked_task
-from mesh.worknode.obstacles import Column
-from mesh.worknode.task import Row
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.obstacles import Column
 
 
 @define

@@ -19,11 +19,17 @@ from mesh.core.errors import Precondition
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import writer_for
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.parts import COPIED_REGISTERS, COPIED_SETS, current_part, is_given_up, part_of
-from mesh.worknode.record import CLOSED
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import COMPLETED, FREE
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.parts import (
+    COPIED_REGISTERS,
+    COPIED_SETS,
+    current_part,
+    is_given_up,
+    part_of,
+)
+from mesh.worknode.state.record import CLOSED
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import COMPLETED, FREE
 
 _COPIED = frozenset((NS_PLAIN, name) for name in (*COPIED_REGISTERS, *COPIED_SETS))
 

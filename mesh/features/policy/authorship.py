@@ -27,15 +27,15 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.triggers.trigger import KIND as TRIGGER
 from mesh.triggers.trigger import SETTINGS
-from mesh.worknode.delivery import DELIVERED
-from mesh.worknode.gates import PREFIX as GATE
-from mesh.worknode.kinds import BUILT_IN_KINDS
-from mesh.worknode.reading import log, read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.review_claims import RETURNS
-from mesh.worknode.text import node_of, node_value, to_json
-from mesh.worknode.text_versions import VERSION_CELLS
-from mesh.worknode.view import HIDDEN, kind_of
+from mesh.worknode.items.kinds import BUILT_IN_KINDS
+from mesh.worknode.items.view import HIDDEN, kind_of
+from mesh.worknode.lifecycle.delivery import DELIVERED
+from mesh.worknode.lifecycle.gates import PREFIX as GATE
+from mesh.worknode.lifecycle.review_claims import RETURNS
+from mesh.worknode.lookup.reading import log, read_fields
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import node_of, node_value, to_json
+from mesh.worknode.syntax.text_versions import VERSION_CELLS
 
 #: The set of digests of untrusted text that a person has read and accepted.
 VOUCHED: Final = "vouched"

@@ -20,13 +20,13 @@ from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.operations.context import Context
-from mesh.worknode import files
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import Json, from_json, to_json
-from mesh.worknode.text_versions import MARKS
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs import files
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import Json, from_json, to_json
+from mesh.worknode.syntax.text_versions import MARKS
 
 COMMENTS: Final = "comments"
 #: In the mark of a comment that gives the reason for a rejection.

@@ -24,21 +24,28 @@ from mesh.features.index.subtrees import Where, descendants
 from mesh.features.query.listing import parse_context
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
-from mesh.worknode.approval import verdicts_required_by
-from mesh.worknode.delivery import OVERRIDE, Verdict
-from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
+from mesh.worknode.decisions.approval import verdicts_required_by
+from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.delivery import OVERRIDE, Verdict
+from mesh.worknode.lifecycle.gates import (
+    PREFIX,
+    Gate,
+    GateRules,
+    checked_task,
+    gates_at,
+    gates_over,
+)
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.parts import part_of
-from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import Json, from_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import part_of
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import COMPLETED
+from mesh.worknode.syntax.text import Json, from_json
 
 #: Gates on one item. A guess.
 GATES_MAX: Final = 32

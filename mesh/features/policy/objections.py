@@ -16,11 +16,11 @@ from mesh.features.policy.gates import gates_of
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import has_seen
-from mesh.worknode.approval import verdicts_required_by
-from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
-from mesh.worknode.gates import Gate
+from mesh.worknode.decisions.approval import verdicts_required_by
 from mesh.worknode.lifecycle.deliveries import Delivery
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
+from mesh.worknode.lifecycle.gates import Gate
+from mesh.worknode.lifecycle.stage import Stage
 
 _REVOKED: Final = "revoked"
 

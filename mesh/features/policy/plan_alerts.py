@@ -14,12 +14,12 @@ from mesh.features.agents.authority import permission_filter
 from mesh.features.policy.plans import ABOUT, CAUSE, plan_at
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.worknode.folders import ALERTS, folder_named
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import id_bytes, to_json
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import id_bytes, to_json
+from mesh.worknode.system.folders import ALERTS, folder_named
 
 #: In these stages a task has no change that breaks its plan.
 _PAST: frozenset[Stage] = frozenset({Stage.REVIEW, Stage.LANDING, Stage.DONE, Stage.CANCELLED})

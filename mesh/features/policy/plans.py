@@ -40,16 +40,16 @@ from mesh.features.policy.gates import guard_writes
 from mesh.operations.args import PlanAddArgs, PlanCheckArgs, PlanPhaseArgs, PlanShowArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.revoke import membership_of
-from mesh.worknode.compose import checked_title
-from mesh.worknode.folders import ALERTS, folder_named, folder_writes
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import ancestors_of, short_id, title_of
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.record import CLAIMABLE, CLOSED
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, id_text, to_json
-from mesh.worknode.unfinished import unfinished_below
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.items.compose import checked_title
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of, walk
+from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.lookup.unfinished import unfinished_below
+from mesh.worknode.state.record import CLAIMABLE, CLOSED
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
+from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes
 
 KEY: Final = b"plan"
 #: The prefix of an alert's `about` field when the alert is a plan violation.

@@ -30,11 +30,12 @@ from mesh.features.agents.questions import (
 from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.starts import RATE
 from mesh.operations.context import Context
-from mesh.worknode import inputs, stops
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id
-from mesh.worknode.task import HARD_BUDGET
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.backlog.task import HARD_BUDGET
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.swarms import inputs
+from mesh.worknode.syntax.text import Json, to_json
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:

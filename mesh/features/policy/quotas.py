@@ -11,11 +11,11 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import BackPressure, Precondition
 from mesh.operations.context import Context
-from mesh.worknode.names import ancestors_of, short_id, title_of
-from mesh.worknode.parts import part_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import part_of
+from mesh.worknode.state.record import CLAIMABLE
 
 
 def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:

@@ -14,10 +14,10 @@ from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
 from mesh.operations.periods import refuse_months
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.resolve import resolve
-from mesh.worknode.tenants import TENANT_RATE, require_tenants, tenancy_of
-from mesh.worknode.text import from_json, parse_duration
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.swarms.tenants import TENANT_RATE, require_tenants, tenancy_of
+from mesh.worknode.syntax.text import from_json, parse_duration
 
 #: Each start within a rate's period takes about 300 bytes of memory.
 STARTS_MAX: Final = 1_000_000

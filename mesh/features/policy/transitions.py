@@ -39,26 +39,26 @@ from mesh.features.agents.claim_views import (
     writer_for,
 )
 from mesh.features.agents.questions import answered_keys, open_threads, says_yes
+from mesh.features.budgets.pruned_spending import PrunedSpending
+from mesh.features.budgets.spending import budget_of
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
-from mesh.features.policy.pruned_spending import PrunedSpending
-from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
-from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
+from mesh.worknode.lifecycle.gates import checked_task, gates_at, gates_over, lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.writer import HistoryWriter
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import COMPLETED, ENDED, FREE
-from mesh.worknode.text import Json, from_json, to_json
-from mesh.worknode.unfinished import unfinished_below
-from mesh.worknode.view import kind_of
-from mesh.worknode.voters import void_holder
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.lookup.unfinished import unfinished_below
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import COMPLETED, ENDED, FREE
+from mesh.worknode.syntax.text import Json, from_json, to_json
+from mesh.worknode.system.voters import void_holder
 
 #: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"

@@ -19,7 +19,7 @@ from mesh.features.processes.supervisor import ProcessSupervisor, SupervisedProc
 from mesh.observe.processes import Usage, inspect_process, is_running
 from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
-from mesh.worknode.text import id_text, iso, parse_duration
+from mesh.worknode.syntax.text import id_text, iso, parse_duration
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}")
 _SIZE: Final = re.compile(r"(\d+)\s*([KMG]?)(?:i?B)?", re.IGNORECASE)

@@ -21,10 +21,10 @@ from mesh.node.node import Node
 from mesh.observe.redaction import redacted
 from mesh.replica.replica import Replica
 from mesh.triggers.effects import PROCESSES
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.text import instant_value
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.syntax.text import instant_value
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 KIND: Final = "process"
 #: The fields besides the title, as `values` returns them.

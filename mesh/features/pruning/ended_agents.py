@@ -12,9 +12,9 @@ from mesh.features.agents.registry import folder, process_of
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.replica.pruning.expiry import DISCONNECTED, machine_of
-from mesh.worknode.node_profile import profile_id
-from mesh.worknode.reading import register
-from mesh.worknode.store import STATUS
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.system.node_profile import profile_id
 
 #: Agents that are examined without a pause, and marked in one entry.
 _BATCH: Final = 100

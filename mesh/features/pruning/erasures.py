@@ -15,9 +15,9 @@ from capability.ids import TRASH, WorknodeId
 from mesh.core.errors import Precondition
 from mesh.features.pruning import keeper_file
 from mesh.node.node import Node
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.store import Store
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: The keeper reads its file every few seconds. A guess.
 ERASURES_MAX: Final = 1_000

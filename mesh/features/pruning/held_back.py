@@ -13,10 +13,10 @@ from mesh.core.report_texts import counted
 from mesh.features.pruning import keeper_file
 from mesh.node.node import Node
 from mesh.replica.pruning.policy import HeldBack
-from mesh.worknode.batches import batch_of
-from mesh.worknode.names import short_id
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.swarms.batches import batch_of
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: The largest groups that are remembered, and the failed tasks of each.
 _GROUPS_MAX: Final = 20

@@ -9,8 +9,8 @@ from crdt.classes import define, field
 from mesh.features.policy.plans import plan_at
 from mesh.replica.pruning.choice import is_task
 from mesh.replica.replica import Replica
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.reading import members
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.lookup.reading import members
 
 
 @define

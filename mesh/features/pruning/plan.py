@@ -11,14 +11,14 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
+from mesh.features.budgets.pruned_spending import spending_notes
 from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
-from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.pruning import erasures, members
 from mesh.features.pruning.phases import Phases
 from mesh.features.pruning.spent_tenants import spent_tenants
-from mesh.features.reporting.incidents import needs_person
-from mesh.features.reporting.unknown_calls import is_undone
+from mesh.features.reporting.finished.incidents import needs_person
+from mesh.features.reporting.waiting.unknown_calls import is_undone
 from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
@@ -26,14 +26,14 @@ from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Named, Selection, select
 from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
-from mesh.worknode.declared import has_succeeded_hook
-from mesh.worknode.endings import Left
-from mesh.worknode.files import FileRecord, file_record
-from mesh.worknode.gates import lineage
+from mesh.worknode.backlog.endings import Left
+from mesh.worknode.items.declared import has_succeeded_hook
+from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import register
-from mesh.worknode.redaction import secrets_of
-from mesh.worknode.task_state import COMPLETED
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.outputs.files import FileRecord, file_record
+from mesh.worknode.state.task_state import COMPLETED
+from mesh.worknode.syntax.redaction import secrets_of
 
 
 @frozen

@@ -7,9 +7,9 @@ from collections.abc import Set as AbstractSet
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import title_of
-from mesh.worknode.tenants import is_removed_tenant, tenant_id
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import title_of
+from mesh.worknode.swarms.tenants import is_removed_tenant, tenant_id
 
 
 def spent_tenants(

@@ -11,8 +11,8 @@ from mesh.features.pruning.service import LastFailure
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.pruning.safeguards import TWIN_REMEDY, PruningRefused
-from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
+from mesh.worknode.system.node_profile import MemberRef
 
 #: Fewer failures in a row are usually a peer that has gone away. A guess.
 FAILURES_MIN: Final = 3

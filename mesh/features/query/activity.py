@@ -17,11 +17,11 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED, LANDED
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import iso
-from mesh.worknode.view import HIDDEN, kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import HIDDEN, kind_of
+from mesh.worknode.lifecycle.delivery import DELIVERED, LANDED
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.syntax.text import iso
 
 #: Entries that one call reads for a large subtree, from the newest back.
 ENTRIES_MAX: Final = 20_000

@@ -34,18 +34,18 @@ from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode import stops
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.batches import batch_of, first_with_displaced
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.obstacles import Obstacle, column_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import FREE
-from mesh.worknode.text import Json, id_text, iso, to_json
-from mesh.worknode.view import WorknodeSummary
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lifecycle.obstacles import Obstacle, column_of
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.task_state import FREE
+from mesh.worknode.swarms.batches import batch_of, first_with_displaced
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import Json, id_text, iso, to_json
 
 #: Prerequisites that a card names.
 _BLOCKERS_MAX: Final = 3

@@ -14,10 +14,10 @@ from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.names import WorknodeRef, is_archived, reference
-from mesh.worknode.stage import Stage
-from mesh.worknode.task import Row
-from mesh.worknode.text import id_text
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, is_archived, reference
+from mesh.worknode.syntax.text import id_text
 
 #: Dependent tasks that are counted. The count needs a bit for each pair of them: 50 MB at worst.
 COUNTED_MAX: Final = 20_000

@@ -13,7 +13,7 @@ from mesh.features.index.items import State
 from mesh.features.index.service import index_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
 
 #: The most sibling tasks used for a prediction, and the fewest that allow one. Estimates.
 _SIBLINGS_MAX: Final = 256

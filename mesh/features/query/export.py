@@ -24,12 +24,12 @@ from mesh.features.index.subtrees import descendants
 from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
-from mesh.worknode.batches import batch_of
-from mesh.worknode.inputs import input_details, input_of
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.redaction import redacted
-from mesh.worknode.text import Json
-from mesh.worknode.view import Views, WorknodeView
+from mesh.worknode.items.view import Views, WorknodeView
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.swarms.batches import batch_of
+from mesh.worknode.swarms.inputs import input_details, input_of
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import Json
 
 TABLE_HINT: Final = "for those of a batch: mesh export --batch KEY --format csv"
 #: Items per chunk; other tasks run between chunks.

@@ -40,29 +40,13 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.tree import FILTERS, WORKNODES_MAX
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.batches import batch_of, stored_key
-from mesh.worknode.compose import NEW
-from mesh.worknode.files import is_internal
-from mesh.worknode.fuzzy_match import (
-    alternatives,
-    as_choice,
-    choice_of,
-    priority_of,
-    searchable,
-    unaccented,
-)
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.locks import has_lock
-from mesh.worknode.names import safe_name, short_id, title_of
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.tenants import tenant_of
-from mesh.worknode.text import Json, id_bytes, id_text, to_json
-from mesh.worknode.view import (
+from mesh.worknode.backlog.locks import has_lock
+from mesh.worknode.items.compose import NEW
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.items.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import (
     LazyView,
     Views,
     WorknodeSummary,
@@ -71,6 +55,22 @@ from mesh.worknode.view import (
     kind_of,
     status_of,
 )
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import safe_name, short_id, title_of
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.outputs.files import is_internal
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.swarms.batches import batch_of, stored_key
+from mesh.worknode.swarms.tenants import tenant_of
+from mesh.worknode.syntax.fuzzy_match import (
+    alternatives,
+    as_choice,
+    choice_of,
+    priority_of,
+    searchable,
+    unaccented,
+)
+from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
 
 #: Views, or lines, to build between checkpoints.
 _CHECKPOINT_VIEWS: Final = 50

@@ -22,9 +22,9 @@ from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.text import iso
+from mesh.worknode.lifecycle.stage import END_STAGES, Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.syntax.text import iso
 
 #: Tasks that are listed for each outcome, and as many outside batches; all are counted.
 LISTED_MAX: Final = 20

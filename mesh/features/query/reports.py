@@ -23,16 +23,16 @@ from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.batches import first_with_displaced
-from mesh.worknode.dates import WEEKDAYS, parse_instant
-from mesh.worknode.duplicates import Duplication
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import Store
-from mesh.worknode.tenants import TaskRef, task_reference
-from mesh.worknode.text import iso, parse_duration
-from mesh.worknode.unfinished import sibling_key
+from mesh.worknode.lifecycle.duplicates import Duplication
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.lookup.unfinished import sibling_key
+from mesh.worknode.state.store import Store
+from mesh.worknode.swarms.batches import first_with_displaced
+from mesh.worknode.swarms.tenants import TaskRef, task_reference
+from mesh.worknode.syntax.dates import WEEKDAYS, parse_instant
+from mesh.worknode.syntax.text import iso, parse_duration
 
 #: A report counts all finished tasks but lists only this many, and as many outside batches.
 NAMED_MAX: Final = 1_000

@@ -11,14 +11,14 @@ from mesh.core.writes import Write
 from mesh.features.query.listing import Listed, Order, Query, columns_of, parse_context, run_query
 from mesh.operations.args import ViewListArgs, ViewSaveArgs, ViewShowArgs
 from mesh.operations.context import Context
-from mesh.worknode.compose import create_writes, shared_key, update_writes
-from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.fuzzy_match import alternatives, searchable
-from mesh.worknode.names import is_archived
-from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, id_text, to_json
+from mesh.worknode.items.compose import create_writes, shared_key, update_writes
+from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.lookup.reading import Readable, read_fields
+from mesh.worknode.syntax.fuzzy_match import alternatives, searchable
+from mesh.worknode.syntax.text import Json, id_text, to_json
+from mesh.worknode.system.folders import folder_named, folder_writes
 
 KIND: Final = "view"
 FOLDER: Final = "views"

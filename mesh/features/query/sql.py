@@ -38,11 +38,11 @@ from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
 from mesh.storage.mounts import temporary_folder
-from mesh.worknode.inputs import joined_text
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.redaction import redacted
-from mesh.worknode.text import Json, id_bytes, id_text
-from mesh.worknode.view import LazyView
+from mesh.worknode.items.view import LazyView
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.swarms.inputs import joined_text
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import Json, id_bytes, id_text
 
 #: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000

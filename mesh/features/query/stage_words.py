@@ -8,9 +8,9 @@ from typing import Final
 from capability.ids import WorknodeId
 from mesh.core.errors import UsageError
 from mesh.operations.context import Context
-from mesh.worknode.fuzzy_match import as_choice
-from mesh.worknode.obstacles import column_of
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.obstacles import column_of
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.syntax.fuzzy_match import as_choice
 
 _OPEN: Final = frozenset(Stage) - {Stage.DONE, Stage.CANCELLED}
 #: The columns of `mesh backlog` that are no stage. They select by the task's obstacle.

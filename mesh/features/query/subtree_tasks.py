@@ -6,7 +6,7 @@ from capability.ids import WorknodeId
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.task import Row
+from mesh.worknode.backlog.task import Row
 
 
 def open_tasks_within(backlog: Backlog, root: WorknodeId) -> list[WorknodeId]:

@@ -8,11 +8,11 @@ from capability import permissions
 from mesh.features.agents.authority import has_anywhere, permission_filter
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
-from mesh.features.reporting.projects import linked_project
-from mesh.features.reporting.queues import queues
+from mesh.features.reporting.progress.queues import queues
+from mesh.features.reporting.waiting.projects import linked_project
 from mesh.operations.args import PageContextArgs, PageRightsArgs
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 
 #: The permissions that the page's controls need.
 _PERMISSIONS: Final = {

@@ -12,7 +12,7 @@ from mesh.gossip.limits import IDLE_COMPARE_MS
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 
 #: A link without a comparison for this long is dead, as after a laptop's sleep. A guess.
 _SILENT_MS: Final = 20 * IDLE_COMPARE_MS

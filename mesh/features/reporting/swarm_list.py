@@ -9,9 +9,9 @@ from capability.ids import WorknodeId
 from mesh.operations.args import SwarmListArgs, TenantListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.tenants import require_tenants
-from mesh.worknode.unfinished import sibling_key
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.lookup.unfinished import sibling_key
+from mesh.worknode.swarms.tenants import require_tenants
 
 
 class ListedSwarm(WorknodeRef):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from mesh.features.policy.budget_shares import is_near
+from mesh.features.budgets.budget_shares import is_near
 from mesh.operations.args import WorkerApartArgs
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members

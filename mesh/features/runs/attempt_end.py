@@ -30,9 +30,9 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import scoped_arguments
-from mesh.worknode.names import short_id
-from mesh.worknode.resolve import resolve, resolve_run
-from mesh.worknode.text import id_bytes
+from mesh.worknode.items.resolve import resolve, resolve_run
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.text import id_bytes
 
 #: The operations that may end an attempt. After its first write, each does nothing but write to the
 #: log, so they can all go into one entry.

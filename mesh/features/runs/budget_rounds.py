@@ -13,9 +13,9 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.features.policy.spending import hard_budgets, one_reading, spending_on
+from mesh.features.budgets.spending import hard_budgets, one_reading, spending_on
 from mesh.node.node import Node
-from mesh.worknode.change_feed import ChangeFeed
+from mesh.worknode.state.change_feed import ChangeFeed
 
 #: The idle budgets that one pass reads. A guess.
 IDLE_PER_PASS: Final = 8

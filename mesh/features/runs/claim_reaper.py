@@ -54,11 +54,11 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.transient import is_ephemeral
 from mesh.storage import attempt_logs, local_agents, spool, worker_registry
 from mesh.storage.loop_registry import loop_registrations
-from mesh.worknode.node_profile import has_left
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import id_text
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.node_profile import has_left
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 REAP_S: Final = 1.0

@@ -18,7 +18,7 @@ from mesh.features.tasks.outcomes.early_result import has_result
 from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.operations.args import WorkerStatusArgs, WorkerWatchArgs
 from mesh.operations.context import Context
-from mesh.worknode.resolve import resolve_run
+from mesh.worknode.items.resolve import resolve_run
 
 #: A run that has used much of a hard budget (`is_costly`) must make way for other tasks. Changes to
 #: those tasks do not wake the run's watch, so the watch polls this often.

@@ -21,7 +21,7 @@ from mesh.operations.context import Context
 from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import Effect, creates_tasks, task_id_of
 from mesh.triggers.trigger import Trigger, read_trigger
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.lookup.names import ancestors_of
 
 #: How long workers wait for a firing that is due. The wait needs a limit, since a quota or a
 #: missing permission may prevent the firing permanently. This covers the wait after a start and the

@@ -13,9 +13,9 @@ from mesh.features.tasks.claiming.eligibility import TaskFilter
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.runs.groups import group_key, group_name, split_key
-from mesh.worknode.names import ancestors_of, path_of
-from mesh.worknode.tenants import is_swarm
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.lookup.names import ancestors_of, path_of
+from mesh.worknode.swarms.tenants import is_swarm
+from mesh.worknode.syntax.text import id_bytes, id_text
 
 
 class GroupView(TypedDict):

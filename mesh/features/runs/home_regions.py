@@ -18,7 +18,7 @@ from mesh.features.runs.takers import Takers
 from mesh.features.runs.worker_list import Machine
 from mesh.operations.context import Context
 from mesh.swarm.regions import has_waited_enough
-from mesh.worknode.task import skills_in
+from mesh.worknode.backlog.task import skills_in
 
 #: The ready tasks among which those for one worker are sought. A guess.
 _SEARCHED_MAX: Final = 1_024

@@ -19,13 +19,13 @@ from mesh.node.node import Node
 from mesh.node.subscriptions import Reset
 from mesh.operations.args import StepsLingerArgs, StepsListenArgs
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.mailbox import is_message_change
-from mesh.worknode.parts import address_of, current_part
-from mesh.worknode.resolve import resolve
-from mesh.worknode.steps import continued_line
-from mesh.worknode.suspension import deferral_ms
-from mesh.worknode.text import id_text
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.resumption.mailbox import is_message_change
+from mesh.worknode.resumption.parts import address_of, current_part
+from mesh.worknode.resumption.steps import continued_line
+from mesh.worknode.resumption.suspension import deferral_ms
+from mesh.worknode.syntax.text import id_text
 
 #: A task's timeout is meant for one turn of a conversation, but a lingering run may take several.
 #: So a run lingers only during this first share of the timeout.

@@ -1,4 +1,4 @@
-"""The node's side of `m.send`. `mesh.worknode.mailbox` has the rules."""
+"""The node's side of `m.send`. `mesh.worknode.resumption.mailbox` has the rules."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from mesh.core.json_values import MESSAGE_BYTES_MAX, checked_input, is_same_inpu
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.args import SendArgs
 from mesh.operations.context import Context
-from mesh.worknode.mailbox import MailboxMessage, message_id
-from mesh.worknode.names import path_of, short_id
-from mesh.worknode.part_mailboxes import KeyCache, Mailboxes, positions_of
-from mesh.worknode.parts import address_of, current_part
-from mesh.worknode.pruned import require_unpruned
-from mesh.worknode.resolve import differs_in_case, resolve
-from mesh.worknode.stage import END_STAGES
-from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import differs_in_case, resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.stage import END_STAGES
+from mesh.worknode.lookup.names import path_of, short_id
+from mesh.worknode.resumption.mailbox import MailboxMessage, message_id
+from mesh.worknode.resumption.part_mailboxes import KeyCache, Mailboxes, positions_of
+from mesh.worknode.resumption.parts import address_of, current_part
+from mesh.worknode.resumption.pruned import require_unpruned
+from mesh.worknode.syntax.text import id_text
 
 #: The limits on the number and total size of one task's messages, apart from those that it has read
 #: before a restart. Each run replays the messages that the task has taken. They are stored as

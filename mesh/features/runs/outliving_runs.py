@@ -1,4 +1,8 @@
-"""Tells the mesh which of this node's runs outlive their claims; see `mesh.worknode.outliving`."""
+"""
+Tells the mesh which of this node's runs outlive their claims.
+
+See `mesh.worknode.resumption.outliving`.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +17,9 @@ from mesh.features.agents.registry import local_agent
 from mesh.features.runs.running_tasks import RunningTasks
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
-from mesh.worknode import outliving
-from mesh.worknode.parts import address_of
-from mesh.worknode.task_state import Step
+from mesh.worknode.resumption import outliving
+from mesh.worknode.resumption.parts import address_of
+from mesh.worknode.state.task_state import Step
 
 #: Most cancelled runs end within this time, and then need no renewal.
 _PATIENCE_MS: Final = 3_000

@@ -11,9 +11,9 @@ from mesh.features.agents.registry import agent_of, local_agent
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import is_archived
-from mesh.worknode.task_state import Step
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.task_state import Step
 
 
 @define(eq=False)

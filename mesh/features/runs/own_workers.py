@@ -20,7 +20,7 @@ from mesh.observe.processes import is_running
 from mesh.storage.loop_registry import LoopRegistration, loop_registrations
 from mesh.storage.worker_registry import Registration, registrations
 from mesh.storage.worker_status import FROZEN_S, WorkerStatus, parse_status
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 
 type AnyRegistration = Registration | LoopRegistration
 #: `away` is for the workers of a machine that does not respond.

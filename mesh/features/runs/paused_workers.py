@@ -24,8 +24,8 @@ from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.storage.loop_registry import loop_registrations
 from mesh.storage.worker_registry import Stop, last_stop, registrations, resumes_at_ms
-from mesh.worknode.node_profile import has_left, profile_id
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.system.node_profile import has_left, profile_id
 
 _PAUSED: Final = "_paused_workers"
 _HELD_JOBS: Final = "_held_jobs"

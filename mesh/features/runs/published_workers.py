@@ -19,8 +19,8 @@ from mesh.features.runs.own_workers import OwnWorker
 from mesh.node.node import Node
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_status import RunningStep, WorkerStatus, parse_status
-from mesh.worknode.gates import lineage
-from mesh.worknode.text import Json, id_bytes, id_text
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.syntax.text import Json, id_bytes, id_text
 
 FIELD: Final = "_loops"
 SLOW_STEP_MS: Final = 60_000

@@ -1,4 +1,4 @@
-"""The node's side of `task.restart`. `mesh.worknode.parts` has the rules."""
+"""The node's side of `task.restart`. `mesh.worknode.resumption.parts` has the rules."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.outcomes.fencing import fence_ends
 from mesh.operations.args import StepsRestartArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.part_mailboxes import position_at, position_write
-from mesh.worknode.parts import Part, creation_writes, place_of
-from mesh.worknode.pruned import was_created
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import node_value
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.part_mailboxes import position_at, position_write
+from mesh.worknode.resumption.parts import Part, creation_writes, place_of
+from mesh.worknode.resumption.pruned import was_created
+from mesh.worknode.syntax.text import node_value
 
 #: The open subtasks of a part that the next part waits for. They must fit in the restart's entry.
 AWAITED_MAX: Final = 500

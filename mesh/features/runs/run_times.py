@@ -25,9 +25,9 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.runs.ends import ENDS, RunOutcome
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.declared import handler_of
-from mesh.worknode.task_state import Step
+from mesh.worknode.items.declared import handler_of
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.task_state import Step
 
 BUCKETS_S: Final = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0)
 #: The names of functions that get series of their own. A guess.

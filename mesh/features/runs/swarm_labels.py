@@ -13,9 +13,9 @@ from typing import Final
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
-from mesh.worknode.names import ancestors_of, is_archived, path_of
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of, is_archived, path_of
+from mesh.worknode.state.record import CLAIMABLE
 
 #: A guess at what keeps a node's series below ten thousand.
 SWARMS_MAX: Final = 50

@@ -19,11 +19,11 @@ from mesh.core.step_keys import OnceQuestion, is_note, once_key
 from mesh.features.agents.questions import threads_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode import once
-from mesh.worknode.counterparts import Counterparts
-from mesh.worknode.parts import address_of, part_of
-from mesh.worknode.steps import continued_line, era_of, fresh_start_hlc, steps_by_signer
-from mesh.worknode.text import id_text
+from mesh.worknode.resumption.parts import address_of, part_of
+from mesh.worknode.resumption.steps import continued_line, era_of, fresh_start_hlc, steps_by_signer
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.tickets import once
+from mesh.worknode.tickets.counterparts import Counterparts
 
 
 def unreached_calls(node: Node, task: WorknodeId, own: once.Ticket) -> list[once.Ticket] | None:

@@ -1,4 +1,8 @@
-"""The node's side of `task.sleep` and `task.receive`. `mesh.worknode.suspension` has the rules."""
+"""
+The node's side of `task.sleep` and `task.receive`.
+
+`mesh.worknode.resumption.suspension` has the rules.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +21,12 @@ from mesh.features.tasks.outcomes.renewal import has_recovered
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
 from mesh.operations.context import Context
-from mesh.worknode.mailbox import MailboxMessage
-from mesh.worknode.names import short_id
-from mesh.worknode.part_mailboxes import position_at
-from mesh.worknode.resolve import resolve
-from mesh.worknode.steps import Fork, Line, continued_line
-from mesh.worknode.suspension import (
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.mailbox import MailboxMessage
+from mesh.worknode.resumption.part_mailboxes import position_at
+from mesh.worknode.resumption.steps import Fork, Line, continued_line
+from mesh.worknode.resumption.suspension import (
     ENDLESS_MS,
     Suspension,
     clearing_writes,

@@ -21,9 +21,9 @@ from mesh.operations.args import WorkerListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
-from mesh.worknode.names import WorknodeRef, path_of, reference
-from mesh.worknode.node_profile import has_left
-from mesh.worknode.text import id_text, iso
+from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
+from mesh.worknode.syntax.text import id_text, iso
+from mesh.worknode.system.node_profile import has_left
 
 #: How long the workers of a machine that does not respond are listed. It may never come back.
 AWAY_S_MAX: Final = 3_600

@@ -35,7 +35,6 @@ from mesh.features.agents.claim_views import (
     is_lease_expired,
     work_view,
 )
-from mesh.features.policy.majority import is_claim_stored
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.empty_subtrees import EmptySubtrees
@@ -46,6 +45,7 @@ from mesh.features.runs.metering import note_worker
 from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_alive
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
+from mesh.features.splits.majority import is_claim_stored
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_some, end_claim
 from mesh.features.tasks.claiming.claims import confirm
@@ -68,13 +68,13 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_registry import Registration
 from mesh.swarm.head_starts import HeadStarts
-from mesh.worknode import stops
-from mesh.worknode.gates import VALIDATE
-from mesh.worknode.obstacles import column_of
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.steps import is_step_change
-from mesh.worknode.task_state import TAKEN_OVER
-from mesh.worknode.text import id_bytes
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.gates import VALIDATE
+from mesh.worknode.lifecycle.obstacles import column_of
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.resumption.steps import is_step_change
+from mesh.worknode.state.task_state import TAKEN_OVER
+from mesh.worknode.syntax.text import id_bytes
 
 #: The first in line also polls this often without an event: retries fall due and leases expire.
 _POLL_S: Final = 1.0

@@ -15,10 +15,10 @@ from mesh.features.tasks.batches.item_watch import ItemWatch
 from mesh.operations.args import TaskOutputArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import outside_subtree_error
-from mesh.worknode.names import short_id
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.pruned import is_stub
 
 #: A follower gets an empty batch this often, so that no proxy closes its connection.
 KEEPALIVE_S: Final = 15.0

@@ -15,12 +15,19 @@ from mesh.node.node import Node
 from mesh.node.output_server import RunKey
 from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.parts import Part, is_closing, last_part, part_of, start_of
-from mesh.worknode.pruned import is_spent, is_stub, was_created
-from mesh.worknode.stage import END_STAGES
-from mesh.worknode.steps import Line, Step, StepLog, continued_line, line_of_claim, steps_by_signer
-from mesh.worknode.task_state import LOST
-from mesh.worknode.task_state import Step as Claim
+from mesh.worknode.lifecycle.stage import END_STAGES
+from mesh.worknode.resumption.parts import Part, is_closing, last_part, part_of, start_of
+from mesh.worknode.resumption.pruned import is_spent, is_stub, was_created
+from mesh.worknode.resumption.steps import (
+    Line,
+    Step,
+    StepLog,
+    continued_line,
+    line_of_claim,
+    steps_by_signer,
+)
+from mesh.worknode.state.task_state import LOST
+from mesh.worknode.state.task_state import Step as Claim
 
 #: After a split, both sides may have created the same later parts, and a later part decides which
 #: side has won. This is the most parts that are searched for that winner.

@@ -3,7 +3,8 @@ The task lifecycle: offering, claiming, finishing and reviewing tasks.
 
 Agents on different machines act on the same tasks, and no server puts their actions in order. So
 these packages only decide what to write. Who holds a task is derived from the log by
-`mesh.worknode.task_state`, and the rest by `mesh.worknode.lifecycle`, the same on every replica.
+`mesh.worknode.state.task_state`, and the rest by `mesh.worknode.lifecycle`, the same on every
+replica.
 
 Each package imports only from those after it in this list. To follow an ordinary task, read
 `claiming` and then `finishing`.

@@ -3,8 +3,8 @@ The tree: creating, showing, updating, moving and archiving items, and defining 
 
 Projects, tasks and the user's own kinds are all items, so one set of commands edits them all. Those
 commands must not become a way around gates and plans. Handlers here resolve names and turn
-arguments into writes with `mesh.worknode.compose`, and the guards of `Context.submit` apply the
-task rules to whatever is written.
+arguments into writes with `mesh.worknode.items.compose`, and the guards of `Context.submit` apply
+the task rules to whatever is written.
 
 - `handlers` has the commands `create`, `show`, `update`, `comment`, `move` and `archive`, and
   refuses dependency cycles.

@@ -23,13 +23,13 @@ from mesh.features.voting.voters import exclusive_task_writes, why_exclusive
 from mesh.operations.args import BatchArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tasks import BATCH_MAX
-from mesh.worknode.compose import create_writes
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.pruned import not_found
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, node_value
-from mesh.worknode.voters import nearest_voters
+from mesh.worknode.items.compose import create_writes
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.resumption.pruned import not_found
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import Json, node_value
+from mesh.worknode.system.voters import nearest_voters
 
 _EXAMPLE: Final = 'write [{"title": "A"}, {"title": "B", "after": ["A"], "subtasks": […]}]'
 _FOR_INPUTS: Final = (

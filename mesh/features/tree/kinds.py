@@ -12,9 +12,9 @@ from mesh.core.errors import Conflict, UsageError
 from mesh.core.writes import SetRegister
 from mesh.operations.args import KindAddArgs, KindListArgs
 from mesh.operations.context import Context
-from mesh.worknode.fuzzy_match import as_choice
-from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON, KIND_PREFIX, KindRegistry
-from mesh.worknode.schema import Field, FieldType, Kind, ValueType
+from mesh.worknode.items.kinds import BUILT_IN_KINDS, COMMON, KIND_PREFIX, KindRegistry
+from mesh.worknode.items.schema import Field, FieldType, Kind, ValueType
+from mesh.worknode.syntax.fuzzy_match import as_choice
 
 _TYPES: Final[dict[str, FieldType]] = {name: name for name in get_args(FieldType)}
 _VALUES: Final[dict[str, ValueType]] = {name: name for name in get_args(ValueType)}

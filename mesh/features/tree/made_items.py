@@ -1,4 +1,4 @@
-"""Notes on a task what its run creates under a key; see `mesh.worknode.made_tasks`."""
+"""Notes on a task what its run creates under a key; see `mesh.worknode.resumption.made_tasks`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
-from mesh.worknode.made_tasks import (
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.resumption.made_tasks import (
     FIRST_ERA,
     Call,
     awaiting_writes,
@@ -17,10 +18,9 @@ from mesh.worknode.made_tasks import (
     note_writes,
     submission_writes,
 )
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.steps import continued_line, fresh_start_hlc
-from mesh.worknode.store import Store
-from mesh.worknode.text import id_bytes
+from mesh.worknode.resumption.steps import continued_line, fresh_start_hlc
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import id_bytes
 
 
 def maker_of(context: Context, made_by: str | None) -> WorknodeId | None:

@@ -9,16 +9,16 @@ from mesh.features.index.service import index_of
 from mesh.operations.args import RedactArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.names import short_id
-from mesh.worknode.redaction import (
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.redaction import (
     POINTER,
     REDACTIONS,
     REDACTIONS_MAX,
     SECRET_CHARS_MIN,
     redactions,
 )
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import WorknodeSummary
 
 
 class Redaction(WorknodeSummary):

@@ -9,17 +9,17 @@ from mesh.features.agents.attempts import Attempt, attempts_of
 from mesh.features.agents.claim_views import last_failure
 from mesh.features.agents.questions import Question, is_question_alert, questions_of
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.budgets.budgets import BudgetView, budgets_on
 from mesh.features.index.service import current_index, index_of, ready_index
 from mesh.features.index.subtrees import subtree_within
 from mesh.features.index.usage_sums import usage_below
 from mesh.features.memory.alerts import open_escalations
-from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.features.policy.rates import RateView, rate_views
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.state.record import CLAIMABLE
 
 #: The usage of at most this many items is added up without the search index.
 SUMMED_WORKNODES_MAX: Final = 2_000

@@ -21,11 +21,11 @@ from mesh.features.agents.usage import Run, runs_of
 from mesh.features.memory.messages import CORRECTION, inherited_messages, message_view, messages_to
 from mesh.features.policy.edits import is_persons_name
 from mesh.operations.context import Context
-from mesh.worknode.reading import log, read_fields
-from mesh.worknode.review_claims import RETURNS
-from mesh.worknode.task_state import is_ok
-from mesh.worknode.text import Json, iso, to_json
-from mesh.worknode.text_versions import MARKS
+from mesh.worknode.lifecycle.review_claims import RETURNS
+from mesh.worknode.lookup.reading import log, read_fields
+from mesh.worknode.state.task_state import is_ok
+from mesh.worknode.syntax.text import Json, iso, to_json
+from mesh.worknode.syntax.text_versions import MARKS
 
 #: Of one entry, which holds all the findings of a review, and of all agents' entries. Guesses.
 ENTRY_CHARACTERS_MAX: Final = 8_000

@@ -17,14 +17,14 @@ from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.levels import VOTED_LEVELS, effective_level
 from mesh.operations.context import Context
-from mesh.worknode.compose import check_expected, field_of, format_value
-from mesh.worknode.contention import tally_write
-from mesh.worknode.levels import Level, LevelName, latest_index, level_of, publish_writes
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, to_json
-from mesh.worknode.text_versions import VERSION_CELLS, new_version
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.compose import check_expected, field_of, format_value
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, to_json
+from mesh.worknode.syntax.text_versions import VERSION_CELLS, new_version
+from mesh.worknode.system.contention import tally_write
+from mesh.worknode.system.levels import Level, LevelName, latest_index, level_of, publish_writes
 
 #: The conditions of `mesh update --if`: field names and the values that they must have.
 Expected = Sequence[tuple[str, Json]]

@@ -12,8 +12,8 @@ from mesh.core.writes import AddToSet
 from mesh.features.voting.stuck import open_exclusive_tasks
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.record import SUCCESSIONS
-from mesh.worknode.voters import nearest_voters
+from mesh.worknode.state.record import SUCCESSIONS
+from mesh.worknode.system.voters import nearest_voters
 
 
 async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:

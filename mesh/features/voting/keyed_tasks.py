@@ -20,10 +20,15 @@ from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
 from mesh.triggers.effects import creates_tasks
 from mesh.triggers.trigger import KIND, read_trigger
-from mesh.worknode.exclusive_setting import ALWAYS, SETTING, always_exclusive_by, exclusive_setting
-from mesh.worknode.names import short_id
-from mesh.worknode.unfinished import find_below
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.unfinished import find_below
+from mesh.worknode.swarms.exclusive_setting import (
+    ALWAYS,
+    SETTING,
+    always_exclusive_by,
+    exclusive_setting,
+)
 
 
 def _refusal(replica: Replica, owner: WorknodeId, task: str) -> NotExclusive:

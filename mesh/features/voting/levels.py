@@ -18,9 +18,15 @@ from mesh.features.voting.voters import is_frequent
 from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.compose import field_of
-from mesh.worknode.contention import tally_with_siblings
-from mesh.worknode.levels import (
+from mesh.worknode.items.compose import field_of
+from mesh.worknode.items.schema import Field
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.contention import tally_with_siblings
+from mesh.worknode.system.levels import (
     DEFAULT_LEVEL,
     LEVEL_PREFIX,
     Level,
@@ -29,13 +35,7 @@ from mesh.worknode.levels import (
     levels_at,
     levels_for,
 )
-from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.schema import Field
-from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of
-from mesh.worknode.voters import nearest_voters
+from mesh.worknode.system.voters import nearest_voters
 
 #: Namespaces whose fields voters can decide; anyone who may write can publish a decision.
 _DECIDABLE: Final = frozenset({NS_PLAIN, NS_WORK})

@@ -29,16 +29,16 @@ from mesh.features.voting.voters import (
 )
 from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.compose import create_writes
-from mesh.worknode.delivery import DELIVERED, LAND
-from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import instant_value, node_value
-from mesh.worknode.view import HIDDEN, kind_of
-from mesh.worknode.voters import nearest_voters
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.compose import create_writes
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import HIDDEN, kind_of
+from mesh.worknode.lifecycle.delivery import DELIVERED, LAND
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import instant_value, node_value
+from mesh.worknode.system.voters import nearest_voters
 
 #: When the task was last recovered. It is in the namespace that requires ADMIN, so one batch both
 #: checks the permission and leaves a record for the audit.

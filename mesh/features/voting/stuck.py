@@ -11,7 +11,7 @@ from mesh.consensus.voting import EXT_ABSTAINS, abstains
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
 
 type Cause = Literal["no_majority", "holder_away"]
 

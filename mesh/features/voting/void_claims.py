@@ -18,8 +18,8 @@ from mesh.core.writes import SetRegister, Write
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.rights import is_revoked_from
-from mesh.worknode.text import id_text
-from mesh.worknode.voters import VOID_HOLDER, void_holder
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.voters import VOID_HOLDER, void_holder
 
 
 async def ask_if_void(context: Context, task: WorknodeId, holder: NodeKey) -> None:

@@ -23,14 +23,14 @@ from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reacha
 from mesh.features.voting.void_claims import clearing_writes
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
-from mesh.worknode.compose import Composed
-from mesh.worknode.exclusive_setting import ALWAYS, AUTO, exclusive_setting
-from mesh.worknode.levels import LevelName, levels_at
-from mesh.worknode.names import short_id
-from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
-from mesh.worknode.task_state import LOST
-from mesh.worknode.text import id_text
-from mesh.worknode.voters import FIELD, nearest_voters, voters_at
+from mesh.worknode.items.compose import Composed
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.state.record import CLAIMABLE, PERMITS, VOTERS
+from mesh.worknode.state.task_state import LOST
+from mesh.worknode.swarms.exclusive_setting import ALWAYS, AUTO, exclusive_setting
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.levels import LevelName, levels_at
+from mesh.worknode.system.voters import FIELD, nearest_voters, voters_at
 
 _RETRIES: Final = "max_retries"
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or

@@ -27,7 +27,7 @@ from langgraph.types import Send
 
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Fail, Stopped
-from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.process.helpers import masked
 from mesh.integrations.langgraph.cells import Cells, Chain, Packed
 from mesh.integrations.objects import NotStorable, add_class, restored, stored
 

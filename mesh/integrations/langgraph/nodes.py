@@ -22,9 +22,9 @@ from langchain_core.runnables.config import var_child_runnable_config
 from langgraph.errors import GraphBubbleUp
 
 from crdt.classes import define, field, frozen
-from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.runs.handler_context import HANDLING
 from mesh.integrations.langchain_callbacks import Account, Listener, Meter, Work, callback
 from mesh.integrations.langgraph.streams import messages_in
 

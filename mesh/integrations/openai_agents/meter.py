@@ -15,7 +15,7 @@ import openai
 from agents import ModelBehaviorError, Usage
 
 from crdt.classes import define, frozen
-from mesh.api.sdk.responses import has_usage
+from mesh.api.sdk.usage.responses import has_usage
 from mesh.integrations.agent_run import async_task, count_failed_request, setting
 
 

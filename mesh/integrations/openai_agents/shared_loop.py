@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from mesh.api.sdk.helpers import process_wide
-from mesh.api.sdk.serving import JOBS_MAX
+from mesh.api.sdk.process.helpers import process_wide
+from mesh.api.sdk.runs.serving import JOBS_MAX
 
 
 def run_in_shared_loop[T](coroutine: Coroutine[Any, Any, T]) -> T:

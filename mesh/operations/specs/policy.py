@@ -366,7 +366,7 @@ _EACH_TENANT: Final = Argument(
 
 _SET: Final = Operation(
     "budget_set",
-    "mesh.features.policy.budgets:set_",
+    "mesh.features.budgets.budgets:set_",
     (
         _ITEM,
         _cost("Limit the total spending, reported or estimated, in US dollars."),
@@ -418,7 +418,7 @@ _SHOW: Final = Operation(
 
 _REMOVE: Final = Operation(
     "budget_remove",
-    "mesh.features.policy.budgets:remove",
+    "mesh.features.budgets.budgets:remove",
     (_ITEM, _EACH_TENANT),
     effect="write",
     race="whole_policy",
@@ -472,7 +472,7 @@ SPENT: Final = (
 )
 RECORD: Final = Operation(
     "usage_record",
-    "mesh.features.policy.budgets:record_usage",
+    "mesh.features.budgets.budgets:record_usage",
     (
         _ITEM._replace(place="TASK", help="The task's id, id prefix or path."),
         _count(
@@ -534,7 +534,7 @@ RECORD: Final = Operation(
 
 _CORRECT: Final = Operation(
     "usage_correct",
-    "mesh.features.policy.budgets:correct_usage",
+    "mesh.features.budgets.budgets:correct_usage",
     (
         *(
             argument

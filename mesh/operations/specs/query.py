@@ -199,7 +199,7 @@ _SUMMARY: Final = Operation(
 
 _SWARM_SUMMARY: Final = Operation(
     "swarm_summary",
-    "mesh.features.reporting.swarm_summary:swarm_summary",
+    "mesh.features.reporting.progress.swarm_summary:swarm_summary",
     (_UNDER, _SINCE),
     effect="read",
     is_command=False,
@@ -262,7 +262,7 @@ _PAGE_CONTEXT: Final = Operation(
 
 _WARNINGS: Final = Operation(
     "warnings",
-    "mesh.features.reporting.warnings:warn",
+    "mesh.features.reporting.problems.warnings:warn",
     (),
     effect="read",
     is_command=False,

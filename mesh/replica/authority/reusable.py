@@ -26,8 +26,8 @@ from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.replica.transient import EPHEMERAL
 from mesh.replica.write.grants import may_issue, revoked_by, scopes_under
-from mesh.worknode.store import Store
-from mesh.worknode.text import iso
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import iso
 
 #: An ephemeral member's grant lasts as long as its ticket did, but at least for a long job.
 GRANT_MS_MIN: Final = 86_400_000

@@ -23,7 +23,7 @@ from crdt.hlc import milliseconds
 from mesh.replica.pruning.choice import Choice
 from mesh.replica.pruning.erasing import Erasing
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.erasure import Eraser
+from mesh.worknode.items.erasure import Eraser
 
 #: The body of an entry that stays only because it is a lane's floor.
 EMPTY_BODY: Final = encode_data(Data(b"", (), 0, b"", (), (), ()))

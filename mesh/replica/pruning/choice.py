@@ -12,9 +12,9 @@ from capability.lane import LaneKey
 from crdt.classes import field, frozen
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.parts import part_of
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import Store
+from mesh.worknode.resumption.parts import part_of
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import Store
 
 
 @frozen

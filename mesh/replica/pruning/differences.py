@@ -8,8 +8,8 @@ from enum import Enum, auto
 from capability.ids import WorknodeId
 from mesh.replica.pruning.rewrite import Rewrite
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.statehash import leaf
-from mesh.worknode.store import Store
+from mesh.worknode.state.statehash import leaf
+from mesh.worknode.state.store import Store
 
 
 class Difference(Enum):

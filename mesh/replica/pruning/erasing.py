@@ -15,9 +15,9 @@ from crdt.classes import define, field
 from crdt.codec import Value
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.erasure import Eraser, ValueEraser
-from mesh.worknode.levels import DECISIONS
-from mesh.worknode.redaction import POINTER, REDACTIONS, redacted_texts
+from mesh.worknode.items.erasure import Eraser, ValueEraser
+from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, redacted_texts
+from mesh.worknode.system.levels import DECISIONS
 
 #: The position of the value among an operation's fields, by its code.
 _VALUE_AT: Final = {

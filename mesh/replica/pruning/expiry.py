@@ -15,24 +15,25 @@ from crdt.hlc import milliseconds
 from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.departed import has_expired
 from mesh.replica.replica import Replica
-from mesh.worknode import files, stops
-from mesh.worknode.approval import unmet_gates
-from mesh.worknode.declared import has_succeeded_hook
-from mesh.worknode.folders import folder_named
-from mesh.worknode.gates import checked_task
+from mesh.worknode.backlog.task import row_of
+from mesh.worknode.decisions import stops
+from mesh.worknode.decisions.approval import unmet_gates
+from mesh.worknode.items.declared import has_succeeded_hook
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.markers import marker_kind
 from mesh.worknode.lifecycle.status import status_of
-from mesh.worknode.markers import marker_kind
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.node_profile import folder_of, has_left, profile_id
-from mesh.worknode.pruned import needs_review
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE, STUB
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task import row_of
-from mesh.worknode.task_messages import RECIPIENTS
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.text import id_bytes
-from mesh.worknode.view import kind_of
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs import files
+from mesh.worknode.resumption.pruned import needs_review
+from mesh.worknode.resumption.task_messages import RECIPIENTS
+from mesh.worknode.state.record import CLAIMABLE, STUB
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.folders import folder_named
+from mesh.worknode.system.node_profile import folder_of, has_left, profile_id
 
 DISCONNECTED: Final = "disconnected"
 #: Kinds that are part of the task above them.

@@ -19,19 +19,19 @@ from mesh.replica.pruning.choice import Choice, Floors, keep, prunable
 from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
 from mesh.replica.pruning.ties import Ties
 from mesh.replica.replica import Replica
-from mesh.worknode import files
-from mesh.worknode.delivery import LAND
-from mesh.worknode.gates import checked_task
+from mesh.worknode.backlog.task import row_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.delivery import LAND
+from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
-from mesh.worknode.markers import OF_RESTART, marker_kind
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.node_profile import folder_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE, CONTAINERS
-from mesh.worknode.store import Store
-from mesh.worknode.task import row_of
-from mesh.worknode.text import to_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.lifecycle.markers import OF_RESTART, marker_kind
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.outputs import files
+from mesh.worknode.state.record import CLAIMABLE, CONTAINERS
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import to_json
+from mesh.worknode.system.node_profile import folder_of
 
 #: Kinds that a key may create again, since that repeats no work.
 _RENEWABLE: Final = frozenset(

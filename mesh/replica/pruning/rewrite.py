@@ -38,7 +38,7 @@ from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIE
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import empty_entry_store, read_proof
 from mesh.replica.write.stubs import LateWrites, held_claims, stubs_record
-from mesh.worknode.redaction import redacted_texts, with_derived_forms
+from mesh.worknode.syntax.redaction import redacted_texts, with_derived_forms
 
 #: Work in short steps. A step may yield what it wants from a peer, and is then sent the answer.
 type Steps[T] = Generator[Wanted | None, Sequence[bytes] | None, T]

@@ -17,10 +17,10 @@ from mesh.replica.pruning.compose import Composed
 from mesh.replica.repair.settled import has_diverged
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.status import status_of
-from mesh.worknode.statehash import leaf
-from mesh.worknode.task_state import ENDED
+from mesh.worknode.state.statehash import leaf
+from mesh.worknode.state.task_state import ENDED
 
 
 class PruningRefused(Precondition):

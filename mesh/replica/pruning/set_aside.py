@@ -21,8 +21,8 @@ from mesh.replica.repair.settled import Settled
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.stubs import LateWrites
-from mesh.worknode.erasure import erased
-from mesh.worknode.record import CLAIMABLE, STUB
+from mesh.worknode.items.erasure import erased
+from mesh.worknode.state.record import CLAIMABLE, STUB
 
 
 def set_aside_stubs(

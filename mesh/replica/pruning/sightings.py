@@ -20,7 +20,7 @@ from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.replica.pruning.choice import Floors
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode import gates
+from mesh.worknode.lifecycle import gates
 
 
 @define

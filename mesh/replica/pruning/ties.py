@@ -14,18 +14,18 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET, RegisterCell
 from crdt.classes import define, field
 from mesh.replica.replica import Replica
-from mesh.worknode.batches import batch_of
-from mesh.worknode.inputs import INPUT
-from mesh.worknode.node_profile import NO_SESSION, folder_of
-from mesh.worknode.part_mailboxes import Mailboxes
-from mesh.worknode.parts import has_ever_restarted, has_successor, part_of
-from mesh.worknode.reading import FieldReader, read_fields
-from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
-from mesh.worknode.store import STATUS
-from mesh.worknode.task import is_ordered
-from mesh.worknode.task_messages import RECIPIENTS
-from mesh.worknode.text import id_bytes, node_of
-from mesh.worknode.view import kind_of
+from mesh.worknode.backlog.task import is_ordered
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.reading import FieldReader, read_fields
+from mesh.worknode.resumption.part_mailboxes import Mailboxes
+from mesh.worknode.resumption.parts import has_ever_restarted, has_successor, part_of
+from mesh.worknode.resumption.task_messages import RECIPIENTS
+from mesh.worknode.state.record import CLAIMABLE, CLOSED, STUB
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.swarms.batches import batch_of
+from mesh.worknode.swarms.inputs import INPUT
+from mesh.worknode.syntax.text import id_bytes, node_of
+from mesh.worknode.system.node_profile import NO_SESSION, folder_of
 
 #: The key and the title of a task of `map` in 0.6.0, which did not record its batch.
 _MAP_KEY: Final = re.compile(rb"map:(.+):\d+", re.DOTALL)
@@ -75,7 +75,8 @@ class Ties:
         yield from self._tied.pop(item, ())
         yield from self._awaited_by(item, fields)
         yield from _linked(fields, "also_child_of")
-        # That includes what its runs have created under a key; see `mesh.worknode.made_tasks`.
+        # That includes what its runs have created under a key; see
+        # `mesh.worknode.resumption.made_tasks`.
         for cell in fields.cells.values():
             if isinstance(cell, RegisterCell) and (named := node_of(cell.value)):
                 yield named

@@ -50,7 +50,7 @@ from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.session_grants import SessionGrants
-from mesh.worknode.store import Origin
+from mesh.worknode.state.store import Origin
 
 #: Whether the home is recovering, and which peers it waits for.
 META_RECOVER: Final = "recover"

@@ -63,8 +63,8 @@ from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.writer import Writer
-from mesh.worknode.record import CLAIMABLE, STUB
-from mesh.worknode.store import Origin
+from mesh.worknode.state.record import CLAIMABLE, STUB
+from mesh.worknode.state.store import Origin
 
 #: The old key's set-aside data entries, and which peers to wait for, as in a recovery.
 META_STRANDED: Final = "stranded"

@@ -46,7 +46,7 @@ from capability.permissions import (
 )
 from capability.verdict import Verdict
 from crdt.classes import frozen
-from mesh.worknode.store import Origins
+from mesh.worknode.state.store import Origins
 
 #: The permission that each field namespace requires on the item's origin path.
 NAMESPACE_PERMS: Final = {

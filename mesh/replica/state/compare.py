@@ -11,14 +11,14 @@ from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.eviction import links_of
 from mesh.replica.state.paged_index import PageDirectory
-from mesh.worknode.record import (
+from mesh.worknode.state.record import (
     Worknode,
     has_correct_flags,
     is_evictable,
     pack_record,
     unpack_record,
 )
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
 
 #: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {

@@ -44,8 +44,8 @@ from mesh.replica.state.paged_index import PagedLane
 from mesh.replica.state.parked_runs import ParkedRuns
 from mesh.replica.state.required import origins_in
 from mesh.replica.state.witnesses import Witnesses
-from mesh.worknode.statehash import StateHash
-from mesh.worknode.store import Store
+from mesh.worknode.state.statehash import StateHash
+from mesh.worknode.state.store import Store
 
 LaneKey = tuple[NodeKey, int]
 

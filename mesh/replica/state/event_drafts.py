@@ -11,7 +11,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import Claim, Create, Move, Op, Register, Release, Result
 from crdt.classes import statically_frozen
 from crdt.codec import Value
-from mesh.worknode.bookkeeping import BOOKKEEPING
+from mesh.worknode.syntax.bookkeeping import BOOKKEEPING
 
 _ENDED: Final = {True: "task.completed", False: "task.failed"}
 

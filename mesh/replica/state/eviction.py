@@ -1,7 +1,7 @@
 """
 Preparation of a snapshot: evicts finished tasks, files and results, and packs the other changes.
 
-`mesh.worknode.record.is_finished` decides which items are evicted. The work is
+`mesh.worknode.state.record.is_finished` decides which items are evicted. The work is
 divided into short steps, and the store may change between any two of them.
 
 They go to immutable pages, to which a snapshot only refers. Saving a snapshot thus does not rewrite
@@ -18,13 +18,14 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode import finished_tasks, once
-from mesh.worknode.approval import unmet_gates
-from mesh.worknode.files import digest_of
-from mesh.worknode.pages import PAGE_RECORDS
-from mesh.worknode.record import has_links, is_evictable, is_finished
-from mesh.worknode.store import Store
-from mesh.worknode.task import row_of
+from mesh.worknode.backlog.task import row_of
+from mesh.worknode.decisions.approval import unmet_gates
+from mesh.worknode.outputs.files import digest_of
+from mesh.worknode.state import finished_tasks
+from mesh.worknode.state.pages import PAGE_RECORDS
+from mesh.worknode.state.record import has_links, is_evictable, is_finished
+from mesh.worknode.state.store import Store
+from mesh.worknode.tickets import once
 
 #: Items that are examined or hashed in one step, at up to 50 µs each.
 _STEP_RECORDS: Final = 32

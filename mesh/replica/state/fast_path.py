@@ -18,7 +18,7 @@ from capability.ops import NS_SELF, OP_REGISTER
 from crdt.classes import define
 from mesh.replica.state.authorize import NAMESPACE_PERMS
 from mesh.replica.state.event_drafts import EntryInfo
-from mesh.worknode.store import Origins, Store
+from mesh.worknode.state.store import Origins, Store
 
 
 def may_write_fields(

@@ -43,11 +43,11 @@ from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts, correction
 from mesh.replica.state.fast_path import PlainFold
 from mesh.replica.state.required import origins_in
-from mesh.worknode.origins import Stops
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.record import STUB
-from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
-from mesh.worknode.task_state import Step
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.state.origins import Stops
+from mesh.worknode.state.record import STUB
+from mesh.worknode.state.store import STATUS, Creation, Origin, Origins, Store
+from mesh.worknode.state.task_state import Step
 
 #: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
 _BODIES_MAX: Final = 8

@@ -30,7 +30,7 @@ from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import META_PARKED, META_UNVERIFIED, EntryStore
 from mesh.replica.state.fold import entry_info
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
 
 _PROOF_BYTES_MAX = 2048
 

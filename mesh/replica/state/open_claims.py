@@ -15,9 +15,9 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT, TASK_OPS
 from crdt.cells import dot_entry
 from crdt.classes import define, field
-from mesh.worknode.record import is_claimed
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import Step
+from mesh.worknode.state.record import is_claimed
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import Step
 
 
 @define

@@ -24,15 +24,15 @@ from crdt.classes import define, field
 from crdt.tree import Move
 from mesh.replica.state.causality import seen_before
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.files import INTERNAL_ROLES, files_of
-from mesh.worknode.gates import checked_task
+from mesh.worknode.backlog.task import row_of
+from mesh.worknode.items.view import HIDDEN
 from mesh.worknode.lifecycle.facts import Queued
+from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.pruned import erased_above, is_restated
-from mesh.worknode.store import Store
-from mesh.worknode.task import row_of
-from mesh.worknode.view import HIDDEN
+from mesh.worknode.lookup.names import ancestors_of, is_archived
+from mesh.worknode.outputs.files import INTERNAL_ROLES, files_of
+from mesh.worknode.resumption.pruned import erased_above, is_restated
+from mesh.worknode.state.store import Store
 
 
 class Missed(NamedTuple):

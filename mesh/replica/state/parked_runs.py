@@ -17,7 +17,7 @@ from capability.ops import OP_CLAIM, OP_RESULT, Append, Op
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.limits import SKEW_MS_MAX
-from mesh.worknode.steps import STEPS
+from mesh.worknode.resumption.steps import STEPS
 
 #: An entry that is due later than this holds no task, so that one clock that is far ahead cannot
 #: stop a swarm. A guess: longer than a clock drifts, and shorter than a wrong time zone.

@@ -3,7 +3,7 @@ Snapshots of the materialized state, which start-up reads instead of replaying t
 
 A snapshot records the fold's version and the verdicts that it depends on. Where those differ from
 the ledger's current verdicts, the affected items are rebuilt. Finished tasks and old origins are
-not part of it: it refers to their pages, which are written once (`mesh.worknode.page_store`).
+not part of it: it refers to their pages, which are written once (`mesh.worknode.state.page_store`).
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from mesh.replica.state import snapshot_index
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.finished_tasks import upgraded
-from mesh.worknode.origin_index import OriginPage
-from mesh.worknode.pages import Page, split_joined
-from mesh.worknode.store import Store
+from mesh.worknode.state.finished_tasks import upgraded
+from mesh.worknode.state.origin_index import OriginPage
+from mesh.worknode.state.pages import Page, split_joined
+from mesh.worknode.state.store import Store
 
 #: Increment this when the meaning of an operation or the snapshot format changes.
 FOLD_VERSION: Final = 9

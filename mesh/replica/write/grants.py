@@ -13,8 +13,8 @@ from capability.permissions import DELEGATE
 from capability.reserved import REASON_ONE_ITEM
 from crdt.hlc import milliseconds
 from mesh.core.inputs import IssueGrant
-from mesh.worknode.store import Store
-from mesh.worknode.text import iso
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import iso
 
 #: A session grant's label is the session name, truncated to a length that fits in any script.
 LABEL_CHARACTERS = 16

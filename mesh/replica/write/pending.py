@@ -30,7 +30,7 @@ from crdt.codec import INT_MAX, Value, decode, encode
 from mesh.core.limits import EARLY_ENTRIES_MAX, FLUSH_INTERVAL_MS, SOFT_FLUSH_MS, TEXT_BYTES_MAX
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister
-from mesh.worknode.store import Reported
+from mesh.worknode.state.store import Reported
 
 LocalWrite = SetRegister | Increment | Append
 

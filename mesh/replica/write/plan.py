@@ -42,9 +42,9 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.group import Group
 from mesh.replica.write.task_ops import Citer, TaskOpPlanner
-from mesh.worknode.pruned import not_found, pruned_error
-from mesh.worknode.record import STUB
-from mesh.worknode.store import STATUS, Origin, Store
+from mesh.worknode.resumption.pruned import not_found, pruned_error
+from mesh.worknode.state.record import STUB
+from mesh.worknode.state.store import STATUS, Origin, Store
 
 #: Encoded size of a dot, [r, index], and of an id among the references.
 _DOT_BYTES: Final = 7

@@ -34,10 +34,10 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import label_of, may_issue, revoked_by, session_grant, session_of
-from mesh.worknode.node_profile import profile_name
-from mesh.worknode.roles import roles_of
-from mesh.worknode.store import Origins
-from mesh.worknode.text import id_text
+from mesh.worknode.state.store import Origins
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.node_profile import profile_name
+from mesh.worknode.system.roles import roles_of
 
 #: Errors for a log that has ended (docs/development/formats/log.md, rule 3): peers accept no more.
 ENDED: Final = f"{LOG_ENDED}: too many of its entries are invalid"

@@ -12,11 +12,11 @@ from capability.ops import Op
 from crdt.cells import LOG, Dot, DotCell, dot_entry, dot_index
 from crdt.hlc import milliseconds
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.pruned import PRUNED_RUNS, is_late
-from mesh.worknode.review_claims import USAGE
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.lifecycle.review_claims import USAGE
+from mesh.worknode.resumption.pruned import PRUNED_RUNS, is_late
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import Json, from_json, to_json
 
 _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros")
 

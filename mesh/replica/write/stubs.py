@@ -37,12 +37,12 @@ from mesh.replica.state.fold import STILL_ARCHIVED
 from mesh.replica.state.required import origins_in
 from mesh.replica.write.stub_runs import pruned_claim, run_records
 from mesh.replica.write.writer import Writer
-from mesh.worknode.erasure import erased
-from mesh.worknode.names import is_archived
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.record import CLAIMABLE, CONTAINERS, STUB
-from mesh.worknode.store import STATUS, Origin, Store
-from mesh.worknode.tenants import tenant_of
+from mesh.worknode.items.erasure import erased
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.state.record import CLAIMABLE, CONTAINERS, STUB
+from mesh.worknode.state.store import STATUS, Origin, Store
+from mesh.worknode.swarms.tenants import tenant_of
 
 #: The unsigned operations, each as a body. The `age` of a register write is its timestamp.
 META_STUBS: Final = "stubs"

@@ -19,9 +19,9 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, TaskWrite
-from mesh.worknode.pruned import is_stub, pruned_error
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import COMPLETED, LOST, Step, TaskState
+from mesh.worknode.resumption.pruned import is_stub, pruned_error
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.state.task_state import COMPLETED, LOST, Step, TaskState
 
 #: Converts local dots to their wire form, ascending.
 Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]

@@ -47,7 +47,7 @@ from mesh.replica.write.group import Group
 from mesh.replica.write.pending import LocalWrite, PendingRows, Row
 from mesh.replica.write.plan import Planner, check_text, size_of
 from mesh.replica.write.session_grants import SessionGrants
-from mesh.worknode.store import PROGRESS
+from mesh.worknode.state.store import PROGRESS
 
 #: Names and values in one request. With tables and operations, they still fit an entry's body.
 SUBMIT_BYTES_MAX: Final = 128 * 1024

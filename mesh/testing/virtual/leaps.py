@@ -19,25 +19,25 @@ from crdt.classes import define, field, frozen
 from mesh.engine.absences import FREED_MS, Why
 from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.automation.runner import Runner
+from mesh.features.budgets.charges import next_relief_ms
+from mesh.features.budgets.spending import spending_on
 from mesh.features.monitoring.monitor import Monitor
-from mesh.features.policy.charges import next_relief_ms
-from mesh.features.policy.spending import spending_on
 from mesh.features.policy.starts import Starts, rates_on
-from mesh.features.policy.when_apart import absences
 from mesh.features.pruning import keeper_file
 from mesh.features.pruning.clock_jumps import DAY_MS
 from mesh.features.runs.own_workers import own_workers
 from mesh.features.runs.takers import Takers
+from mesh.features.splits.when_apart import absences
 from mesh.features.tasks.claiming.hard_budgets import whole_limits
 from mesh.features.tasks.outcomes.claim_outcomes import max_duration_s
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import tokens_of
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import Step
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.task_state import Step
 
 #: How long a node gets to act on a time that has come. It looks for most of them every second, and
 #: for a pruning every ten. After that, the action has failed or is another node's.

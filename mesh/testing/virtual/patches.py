@@ -40,8 +40,8 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from mesh.api.sdk import helpers
-from mesh.api.sdk.spending import free_models
+from mesh.api.sdk.process import helpers
+from mesh.api.sdk.usage.spending import free_models
 from mesh.api.socket import server
 from mesh.core.errors import Precondition
 from mesh.features.agents import prices

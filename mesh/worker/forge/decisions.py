@@ -21,7 +21,7 @@ from mesh.worker.forge.protocol import (
     State,
     Verdict,
 )
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
 
 #: Returns for CI or reviews after which a person is asked.
 ROUNDS_MAX: Final = 3

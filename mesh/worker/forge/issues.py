@@ -15,7 +15,7 @@ from mesh.worker.forge.protocol import Comment, Forge, Issue, Labelling, PullReq
 from mesh.worker.forge.rest import unless
 from mesh.worker.git.branches.task_branch import one_line
 from mesh.worker.protocols import Client
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask

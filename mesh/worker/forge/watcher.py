@@ -39,7 +39,7 @@ from mesh.worker.git.clones.process import valid_unicode
 from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.left_out import report_commits
 from mesh.worker.protocols import Client
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask

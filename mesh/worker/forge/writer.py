@@ -28,7 +28,7 @@ from mesh.worker.landing.target import TargetJudge
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import WINDOW_MAX
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask

@@ -17,7 +17,7 @@ from mesh.worker.project import validation
 from mesh.worker.project.setting import AGENT, Change, Group, Kind, Setting
 from mesh.worker.queue.schedule import WINDOW_MAX
 from mesh.worker.shell import TIMEOUT_S
-from mesh.worknode.text import parse_duration
+from mesh.worknode.syntax.text import parse_duration
 
 # fmt: off
 _AGENTS: Final = (

@@ -11,25 +11,20 @@ from attrs import evolve
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.worknode import merged_tasks, step_order
+from mesh.worknode.backlog import merged_tasks, step_order
 from mesh.worknode.backlog.claims import ClaimIndex
 from mesh.worknode.backlog.containers import Containers
+from mesh.worknode.backlog.endings import Ending, Endings, FailureCause, Left, Rest
 from mesh.worknode.backlog.links import Links, is_open_task
 from mesh.worknode.backlog.lock_lines import LockLines
 from mesh.worknode.backlog.order import Order
 from mesh.worknode.backlog.search import Search
 from mesh.worknode.backlog.settings import Settings
 from mesh.worknode.backlog.slots import Slots
+from mesh.worknode.backlog.task import NO_LIMITS, Row, row_of
 from mesh.worknode.backlog.triggers import Triggers
 from mesh.worknode.backlog.waits import Waits
-from mesh.worknode.endings import Ending, Endings, FailureCause, Left, Rest
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.outliving import Outliving, archived_ms
-from mesh.worknode.parts import current_part, is_given_up
-from mesh.worknode.record import is_plain_output
-from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
-from mesh.worknode.stops import (
+from mesh.worknode.decisions.stops import (
     RULES,
     RUN,
     Activity,
@@ -38,9 +33,14 @@ from mesh.worknode.stops import (
     Stop,
     barrier,
 )
-from mesh.worknode.store import Store
-from mesh.worknode.task import NO_LIMITS, Row, row_of
-from mesh.worknode.task_state import COMPLETED, ENDED, FREE, STARTED, Step
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.stage import END_STAGES, Stage, stage_by_obstacle
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.resumption.outliving import Outliving, archived_ms
+from mesh.worknode.resumption.parts import current_part, is_given_up
+from mesh.worknode.state.record import is_plain_output
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import COMPLETED, ENDED, FREE, STARTED, Step
 
 
 class GateEnforcement(Protocol):

@@ -9,7 +9,7 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.worknode.task_state import EntryOrder, Step
+from mesh.worknode.state.task_state import EntryOrder, Step
 
 
 @define

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.backlog.links import unlink
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.task import Row
-from mesh.worknode.tenants import is_swarm
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.swarms.tenants import is_swarm
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import (
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.obstacles import (
     SEARCH_MAX,
     Obstacle,
     WaitReason,
     inherited_dependencies,
 )
-from mesh.worknode.stage import Stage
-from mesh.worknode.task import Row
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.finished_tasks import BLOCKS, DEPENDS_ON
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import define, field
-from mesh.worknode import declared
-from mesh.worknode.endings import Left
-from mesh.worknode.gates import lineage
-from mesh.worknode.locks import Lock, Locks, Member, Place, begun_hlc
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import (
-    Obstacle,
-    WaitReason,
-)
-from mesh.worknode.overlaps import revived_hlc
-from mesh.worknode.stops import (
+from mesh.worknode.backlog.endings import Left
+from mesh.worknode.backlog.locks import Lock, Locks, Member, Place, begun_hlc
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.decisions.stops import (
     OFFER,
     CancelledSwarm,
 )
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import FREE
+from mesh.worknode.items import declared
+from mesh.worknode.items.overlaps import revived_hlc
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.obstacles import (
+    Obstacle,
+    WaitReason,
+)
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.task_state import FREE
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

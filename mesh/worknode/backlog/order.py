@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.backlog.slots import Pool
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.suspension import ENDLESS_MS
-from mesh.worknode.task import ORDER_BITS, Row
-from mesh.worknode.task_state import ENDED, FREE
-from mesh.worknode.tenant_queues import Line, Queued, TenantQueues
-from mesh.worknode.urgency import rises_at
+from mesh.worknode.backlog.task import ORDER_BITS, Row
+from mesh.worknode.backlog.tenant_queues import Line, Queued, TenantQueues
+from mesh.worknode.backlog.urgency import rises_at
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.resumption.suspension import ENDLESS_MS
+from mesh.worknode.state.task_state import ENDED, FREE
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -13,14 +13,14 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.backlog.order import Lane
 from mesh.worknode.backlog.slots import Pool
-from mesh.worknode.gates import VALIDATE
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.stops import (
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.backlog.tenant_queues import Line, Ranked
+from mesh.worknode.decisions.stops import (
     OFFER,
     PAUSES,
 )
-from mesh.worknode.task import Row
-from mesh.worknode.tenant_queues import Line, Ranked
+from mesh.worknode.lifecycle.gates import VALIDATE
+from mesh.worknode.lookup.names import ancestors_of
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.worknode.gates import lineage
-from mesh.worknode.hosts import Hosts
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.task import Row
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.swarms.hosts import Hosts
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.backlog.links import unlink
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import (
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.decisions.stops import (
+    OFFER,
+)
+from mesh.worknode.lifecycle.obstacles import (
     Obstacle,
     WaitReason,
 )
-from mesh.worknode.stops import (
-    OFFER,
-)
-from mesh.worknode.task import Row
+from mesh.worknode.lookup.names import ancestors_of
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -10,13 +10,13 @@ from capability.ids import TRASH, WorknodeId
 from crdt.cells import DOT_INDEX_BITS
 from crdt.classes import define, field
 from mesh.worknode.backlog.links import unlink
-from mesh.worknode.obstacles import (
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.items.overlaps import is_created_beside, revived_hlc
+from mesh.worknode.lifecycle.obstacles import (
     Obstacle,
     WaitReason,
 )
-from mesh.worknode.overlaps import is_created_beside, revived_hlc
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import ENDED
+from mesh.worknode.state.task_state import ENDED
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -7,28 +7,28 @@ from typing import TYPE_CHECKING, Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
+from mesh.worknode.backlog.endings import Left
 from mesh.worknode.backlog.slots import slot_obstacle
-from mesh.worknode.endings import Left
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.decisions.stops import (
+    LANDING,
+    OFFER,
+    PAUSES,
+    Barrier,
+)
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import (
+from mesh.worknode.lifecycle.obstacles import (
     Obstacle,
     WaitReason,
     inherited_dependencies,
     inherited_obstacle,
     own_obstacle,
 )
-from mesh.worknode.parts import current_part
-from mesh.worknode.stage import Stage
-from mesh.worknode.stops import (
-    LANDING,
-    OFFER,
-    PAUSES,
-    Barrier,
-)
-from mesh.worknode.suspension import suspension_obstacle
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import CANCELLED, ENDED
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.resumption.parts import current_part
+from mesh.worknode.resumption.suspension import suspension_obstacle
+from mesh.worknode.state.task_state import CANCELLED, ENDED
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog

@@ -25,5 +25,15 @@ Clocks only break ties, such as which of two rival deliveries is the current one
 - `legacy` derives facts from entries that have none.
 - `mirror` brings `status` and the registers back in line after a race.
 
+What the history refers to, and what follows from it:
+
+- `delivery` names the fields that show the outcome, and `stage` says where a task is.
+- `obstacles` has the reasons why a task cannot start.
+- `gates` finds the gates above a task, and `goals` has the stored form of a breakdown.
+- `review_claims` knows which claims were made to review or land, and so are not runs.
+- `duplicates` says whether two agents worked on a task at the same time.
+- `cancellation` lists the decisions in spite of which a task is done.
+- `markers` has the items below a task that are no work, such as the one that a restart adds.
+
 Source: docs/development/history.md.
 """

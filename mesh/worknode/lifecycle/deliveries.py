@@ -13,10 +13,10 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from crdt.cells import Dot
 from crdt.classes import frozen
-from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
+from mesh.worknode.lifecycle.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
 from mesh.worknode.lifecycle.facts import Approved, Delivered, Fact, Held
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import Json
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.syntax.text import Json
 
 
 @frozen

@@ -17,13 +17,13 @@ from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
 from capability.values import TAG_LIST, Value
 from crdt.cells import LOG, Dot, DotCell, dot_entry
 from crdt.codec import encode_valid
-from mesh.worknode.delivery import OVERRIDE, REVIEWED
-from mesh.worknode.goals import subtasks_in
 from mesh.worknode.lifecycle import facts
+from mesh.worknode.lifecycle.delivery import OVERRIDE, REVIEWED
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES, Fact
-from mesh.worknode.record import Worknode
-from mesh.worknode.task_state import CANCELLED, COMPLETED, FREE, EntryOrder
-from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.lifecycle.goals import subtasks_in
+from mesh.worknode.state.record import Worknode
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED, FREE, EntryOrder
+from mesh.worknode.syntax.text import Json, from_json, to_json
 
 HISTORY: Final = "_history"
 LOGS: Final = tuple((ns, HISTORY, LOG) for ns in (NS_WORK, NS_APPROVAL, NS_PLAN))

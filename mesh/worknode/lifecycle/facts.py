@@ -13,7 +13,7 @@ from typing import Final
 from capability.ids import NodeKey, WorknodeId
 from crdt.cells import Dot, dot_index
 from crdt.classes import frozen
-from mesh.worknode.text import Json
+from mesh.worknode.syntax.text import Json
 
 #: Of a node's key or a task's id. Only a few of either meet in one history.
 PREFIX_BYTES: Final = 4

@@ -17,9 +17,8 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
 from crdt.cells import LOG, REGISTER, Dot, DotCell, dot_entry
-from mesh.worknode.delivery import DELIVERED, LAND, OVERRIDE, RESULT, REVIEWED
-from mesh.worknode.goals import COMPLETED_BY, is_goal
 from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.delivery import DELIVERED, LAND, OVERRIDE, RESULT, REVIEWED
 from mesh.worknode.lifecycle.encoding import LOGS, member, stored_facts
 from mesh.worknode.lifecycle.endings import is_ended
 from mesh.worknode.lifecycle.facts import (
@@ -42,12 +41,13 @@ from mesh.worknode.lifecycle.facts import (
     Rejected,
     Settled,
 )
+from mesh.worknode.lifecycle.goals import COMPLETED_BY, is_goal
 from mesh.worknode.lifecycle.legacy import last_status, legacy_completion, legacy_facts
-from mesh.worknode.record import Worknode
-from mesh.worknode.review_claims import ATTEMPT_NOTES
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import Step, TaskState
-from mesh.worknode.text import Json, id_bytes, node_value, to_json
+from mesh.worknode.lifecycle.review_claims import ATTEMPT_NOTES
+from mesh.worknode.state.record import Worknode
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import Step, TaskState
+from mesh.worknode.syntax.text import Json, id_bytes, node_value, to_json
 
 _TRACES: Final = frozenset({*LOGS, (NS_PLAIN, DELIVERED, REGISTER)})
 

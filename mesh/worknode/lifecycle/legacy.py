@@ -12,7 +12,7 @@ from typing import Final
 
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, NS_WORK, OP_RELEASE, OP_RESULT
 from crdt.cells import SET, DotCell, dot_entry
-from mesh.worknode.delivery import (
+from mesh.worknode.lifecycle.delivery import (
     ATTESTED,
     DELIVERED,
     DELIVERED_ATTEMPTS,
@@ -22,11 +22,11 @@ from mesh.worknode.delivery import (
     QUESTION,
     REVIEWED,
 )
-from mesh.worknode.goals import DECISION, JUDGEMENT
 from mesh.worknode.lifecycle.encoding import Header, Kind, acceptance, decode_fact, key_of, member
 from mesh.worknode.lifecycle.facts import Accepted, Fact, Mirrored, Returned, Undone
-from mesh.worknode.record import Worknode
-from mesh.worknode.task_state import (
+from mesh.worknode.lifecycle.goals import DECISION, JUDGEMENT
+from mesh.worknode.state.record import Worknode
+from mesh.worknode.state.task_state import (
     COMPLETED,
     FAILED,
     REOPENED,
@@ -36,7 +36,7 @@ from mesh.worknode.task_state import (
     is_status_change,
     sort_key,
 )
-from mesh.worknode.text import to_json
+from mesh.worknode.syntax.text import to_json
 
 #: The statuses that accompany a delivery, a question or the release of a claim.
 _INCIDENTAL: Final = frozenset({"in_progress", "blocked"})

@@ -13,16 +13,16 @@ from collections.abc import Iterator
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister, Write
-from mesh.worknode.delivery import DELIVERED, LAND, LANDED, RESULT
+from mesh.worknode.lifecycle.delivery import DELIVERED, LAND, LANDED, RESULT
 from mesh.worknode.lifecycle.encoding import Kind
 from mesh.worknode.lifecycle.facts import Accepted, Cancelled
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.lifecycle.writer import REASON, HistoryWriter
-from mesh.worknode.record import CLOSED
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import CANCELLED, COMPLETED, FAILED
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.state.record import CLOSED
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED, FAILED
+from mesh.worknode.syntax.text import from_json, to_json
 
 
 def mirror_writes(writer: HistoryWriter) -> list[Write]:

@@ -14,9 +14,9 @@ from typing import Final
 
 from capability.ops import NS_PLAIN
 from mesh.worknode.lifecycle.history import History, is_plain
-from mesh.worknode.record import CLOSED, Worknode
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import CANCELLED, COMPLETED, FAILED, FREE, TaskState
+from mesh.worknode.state.record import CLOSED, Worknode
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED, FAILED, FREE, TaskState
 
 #: Retries after a failure, unless the task sets `max_retries`.
 RETRIES_DEFAULT: Final = 3

@@ -11,7 +11,8 @@ from capability.values import Value
 from crdt.cells import REGISTER
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Append, FinishTask, ReleaseTask, SetRegister, Write
-from mesh.worknode.delivery import (
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.delivery import (
     DELIVERED,
     DELIVERED_ATTEMPTS,
     HOLD,
@@ -21,16 +22,15 @@ from mesh.worknode.delivery import (
     REVIEWED,
     Verdict,
 )
-from mesh.worknode.gates import checked_task, gates_over
-from mesh.worknode.goals import COMPLETED_BY, DECISION, JUDGEMENT, is_goal
-from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.encoding import HISTORY, TESTS_REASON, Kind, encode_fact, member
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES
+from mesh.worknode.lifecycle.gates import checked_task, gates_over
+from mesh.worknode.lifecycle.goals import COMPLETED_BY, DECISION, JUDGEMENT, is_goal
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import CANCELLED, COMPLETED, FREE
-from mesh.worknode.text import Json, from_json
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.store import STATUS, Store
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED, FREE
+from mesh.worknode.syntax.text import Json, from_json
 
 #: The items below a task that its cancellation reads. With more, the clock decides what came later.
 _BELOW_MAX: Final = 2_000

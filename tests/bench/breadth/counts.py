@@ -49,8 +49,8 @@ CALLS_PER_TASK_MAX: Final = 1.5
 _BOUNDS: Final = {
     "mesh.features.query.activity.ENTRIES_MAX": 200,
     "mesh.features.query.durations._SIBLINGS_MAX": 4,
-    "mesh.features.reporting.incidents.LOOKED_AT_MAX": 200,
-    "mesh.worknode.resolve.SIBLINGS_READ_MAX": 4,
+    "mesh.features.reporting.finished.incidents.LOOKED_AT_MAX": 200,
+    "mesh.worknode.items.resolve.SIBLINGS_READ_MAX": 4,
     # It reads the last page of the log, whose size is part of the stored format.
     "mesh.replica.state.entry_index.EntryTable.count_since": lambda *_: 0,
 }

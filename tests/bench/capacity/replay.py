@@ -33,7 +33,7 @@ from capability.limits import HEADS_MAX
 from capability.ops import OP_RESULT, Create
 from crdt.codec import encode
 from crdt.hlc import COUNTER_BITS
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 
 #: The msgpack header of a data entry's body, an array of seven.
 _BODY_START: Final = b"\x97"

@@ -14,8 +14,8 @@ from cli.output import cluster, render, renderer_of, status, tree
 from cli.parsing.fast_path import RUNNERS
 from mesh.core.durations import span
 from mesh.operations.specs import OPERATIONS
-from mesh.worknode.kinds import BUILT_IN_KINDS
-from mesh.worknode.text import parse_duration
+from mesh.worknode.items.kinds import BUILT_IN_KINDS
+from mesh.worknode.syntax.text import parse_duration
 
 
 def test_every_command_has_a_renderer() -> None:

@@ -15,7 +15,7 @@ from mesh.api.http.result_schemas import result_type
 from mesh.features.events.documents import EventView
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
-from mesh.worknode.view import WorknodeSummary, WorknodeView
+from mesh.worknode.items.view import WorknodeSummary, WorknodeView
 
 #: `watch` renders each item of its stream, and not the result.
 STREAMED = {"watch": EventView}

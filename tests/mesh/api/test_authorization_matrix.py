@@ -25,8 +25,8 @@ from mesh.core.errors import MeshError
 from mesh.operations.specs import OPERATIONS
 from mesh.transport import tcp
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.roles import BUILT_IN_ROLES
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.roles import BUILT_IN_ROLES
 from tests.mesh.api.generated_calls import (
     ELSEWHERE,
     GATE,

@@ -11,7 +11,7 @@ from capability.ops import MODE_CONSENSUS, NS_SELF, NS_WORK, OP_CLAIM, Claim, Op
 from capability.permit import Permit, Voters, statement
 from mesh.consensus.holdings import ExclusiveClaim
 from mesh.engine import vote_lookups
-from mesh.worknode.record import PERMITS, VOTERS
+from mesh.worknode.state.record import PERMITS, VOTERS
 from tests.mesh.replica.raw_writer import add, create, put, raw_writer
 from tests.mesh.replica.scenario import Scenario
 

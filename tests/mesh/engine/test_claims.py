@@ -12,8 +12,8 @@ from capability.ops import NS_WORK, OP_RELEASE
 from mesh.core.effects import Persist
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
-from mesh.worknode.reading import register
-from mesh.worknode.task_state import HOLDS, TAKEN_OVER, Step, TaskState
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.state.task_state import HOLDS, TAKEN_OVER, Step, TaskState
 from tests.mesh.swarm import check
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair

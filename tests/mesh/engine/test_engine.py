@@ -42,7 +42,7 @@ from mesh.gossip.messages import (
     Roots,
     Rows,
 )
-from mesh.worknode.reading import register
+from mesh.worknode.lookup.reading import register
 from tests.mesh.replica.raw_writer import RawWriter, create
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import FIRST_LINK, Caller

@@ -13,7 +13,7 @@ from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
 from mesh.core.inputs import IssueGrant
 from mesh.gossip.messages import Push
-from mesh.worknode.reading import register
+from mesh.worknode.lookup.reading import register
 from tests.mesh.replica.raw_writer import RawWriter, create, put
 from tests.mesh.replica.world import seed
 from tests.mesh.swarm import check

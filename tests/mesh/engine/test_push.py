@@ -13,7 +13,7 @@ from mesh.core.writes import SetRegister
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.limits import AWAITED_MAX, GRAFT_MS, HAVE_DELAY_MS, HAVES_MAX, UNANSWERED_MAX
 from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Message, Prune, Push
-from mesh.worknode.reading import register
+from mesh.worknode.lookup.reading import register
 from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller

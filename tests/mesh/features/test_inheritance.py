@@ -8,12 +8,12 @@ from random import Random
 import pytest
 
 from mesh.core.errors import LocalError
-from mesh.features.policy.spending import is_hard
+from mesh.features.budgets.spending import is_hard
 from mesh.features.policy.starts import rates_on
-from mesh.worknode import inheritance
-from mesh.worknode.gates import gates_over
-from mesh.worknode.tenants import tenant_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.lifecycle.gates import gates_over
+from mesh.worknode.state import inheritance
+from mesh.worknode.swarms.tenants import tenant_of
+from mesh.worknode.syntax.text import id_bytes
 from simulations.checkers.caches import stale_inheritance
 from tests.mesh.features.members import mesh_of
 
@@ -70,7 +70,7 @@ async def test_no_cached_value_outlasts_a_change(tmp_path, monkeypatch, items_ma
 async def test_the_checker_finds_a_cache_that_misses_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(inheritance.Inheritance, "forget", lambda *_: None)
     # With that bug, `budget_set` would not find the budget for its answer.
-    monkeypatch.setattr("mesh.features.policy.budgets.budgets_on", lambda *_: [None])
+    monkeypatch.setattr("mesh.features.budgets.budgets.budgets_on", lambda *_: [None])
     found = " ".join(await stale_values(tmp_path, seed=5))
     for name in ("ancestors", "gates_at", "limits_from", "tenancy_of"):
         assert f"cached {name} of" in found

@@ -14,9 +14,9 @@ from mesh.core.errors import LocalError
 from mesh.features.index.items import ItemReader
 from mesh.features.tasks.finishing import reconciler
 from mesh.replica.enforcement import Enforcement
-from mesh.worknode import routine
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.text import id_bytes
+from mesh.worknode.state import routine
+from mesh.worknode.syntax.text import id_bytes
 from simulations.checkers.caches import wrongly_routine
 from simulations.run import Plan, simulate
 from simulations.workload import Load

@@ -7,8 +7,8 @@ import pytest
 from mesh.core.errors import NotFound, UsageError
 from mesh.features.automation.runner import Runner
 from mesh.triggers import triggers
-from mesh.worknode.markers import MARKER_KINDS
-from mesh.worknode.text import id_bytes
+from mesh.worknode.lifecycle.markers import MARKER_KINDS
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import run_until_idle
 from tests.mesh.features.members import mesh_of
 

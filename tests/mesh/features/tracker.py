@@ -10,8 +10,8 @@ from mesh.core.limits import GROUP_BYTES_MAX
 from mesh.features.imports.batches import BATCH_WRITES_MAX
 from mesh.features.imports.plan import ImportPlan, plan_import
 from mesh.features.imports.records import read_lines
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.view import Views
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.view import Views
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
 
 

@@ -11,7 +11,7 @@ import signal
 import sys
 
 import mesh
-from mesh.api.sdk.steps import Steps
+from mesh.api.sdk.steps.steps import Steps
 
 
 def serve(handler, home, swarm, moment, fatal_number):

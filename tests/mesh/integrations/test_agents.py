@@ -8,7 +8,7 @@ import anyio.to_thread
 import pytest
 
 import mesh
-from mesh.api.sdk import step_questions
+from mesh.api.sdk.steps import step_questions
 from mesh.integrations.agent_run import warn_once
 from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, OpenAiAgents, Summary

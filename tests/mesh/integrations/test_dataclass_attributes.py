@@ -9,7 +9,7 @@ from typing import Any, TypedDict
 
 import pytest
 
-from mesh.api.sdk import steps
+from mesh.api.sdk.steps import steps
 from mesh.integrations.agent_run import warn_once
 from mesh.integrations.attributes import fitted
 from mesh.integrations.objects import restored, stored

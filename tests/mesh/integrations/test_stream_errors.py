@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from mesh.api.sdk.failures import source_of
+from mesh.api.sdk.raised.failures import source_of
 from mesh.runs.pacer import Source
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from mesh.api.sdk import spending
+from mesh.api.sdk.usage import spending
 from tests.mesh.api.sdk.provider import CLAUDE, GPT
 from tests.mesh.integrations.desk import Desk, cost_of
 from tests.mesh.integrations.frameworks import (

@@ -17,7 +17,7 @@ from mesh.node.repair import describe_damage, repair_home
 from mesh.node.restore import restore_home
 from mesh.replica.repair import reissue
 from mesh.storage import Home, SqliteStore
-from mesh.worknode.record import STUB
+from mesh.worknode.state.record import STUB
 from tests.crash.homes import ticket_of
 from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import (

@@ -14,7 +14,7 @@ from mesh.node.driver import Driver
 from mesh.replica.pruning import safeguards
 from mesh.replica.state.open_claims import OwnClaims
 from mesh.storage import SqliteStore
-from mesh.worknode.record import STUB
+from mesh.worknode.state.record import STUB
 from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, finish, invited, offline, prune, running
 from tests.waiting import until

@@ -20,8 +20,8 @@ from mesh.operations.context import Context
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.storage.attempt_logs import log_path
 from mesh.storage.blobs import BlobStore
-from mesh.worknode.redaction import secrets_of
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.redaction import secrets_of
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.node.pruned import add_tasks, agree, offline, prune
 from tests.waiting import until

@@ -8,7 +8,7 @@ from mesh.core.errors import MeshError, NotFound, StorageError
 from mesh.core.writes import SetRegister
 from mesh.engine.engine import Engine
 from mesh.storage import SqliteStore
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
 from tests.mesh.features.members import mesh_of
 
 

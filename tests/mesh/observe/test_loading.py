@@ -49,5 +49,5 @@ def test_a_serving_program_loads_neither_reports_nor_imports(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", SERVING], cwd=tmp_path, text=True)
     is_collecting, *loaded = output.split()
     assert is_collecting == "True"
-    assert "mesh.api.sdk.loop" in loaded
+    assert "mesh.api.sdk.loops.loop" in loaded
     assert not {"mesh.features.reporting.handlers", "mesh.features.imports"}.intersection(loaded)

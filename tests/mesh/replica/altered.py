@@ -8,7 +8,7 @@ from typing import Any
 from capability.ids import WORKNODE_BYTES
 from crdt.codec import decode, encode
 from mesh.core.compression import decompress
-from mesh.worknode.pages import split_joined
+from mesh.worknode.state.pages import split_joined
 
 
 def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:

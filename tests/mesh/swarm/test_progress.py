@@ -12,8 +12,8 @@ from mesh.core.inputs import SOFT
 from mesh.core.limits import FLUSH_INTERVAL_MS, SOFT_FLUSH_MS
 from mesh.core.writes import Append, ClaimTask, FinishTask, SetRegister, Write
 from mesh.swarm.progress import FULL_MS, Progress, Report
-from mesh.worknode.reading import register
-from mesh.worknode.store import PROGRESS
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.state.store import PROGRESS
 from simulations.host import Host
 from tests.mesh.swarm.simulated import Scene
 

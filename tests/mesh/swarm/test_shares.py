@@ -18,7 +18,7 @@ from mesh.replica.transient import forget_write
 from mesh.swarm.offers import Offers
 from mesh.swarm.shares import Shares
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.node_profile import LEFT
+from mesh.worknode.system.node_profile import LEFT
 from simulations.regional_work import WorkSharingLoad
 from simulations.sharing import settled_world
 from simulations.world import World

@@ -17,7 +17,7 @@ import trio
 import mesh
 from mesh.testing import Cluster
 from mesh.testing.virtual import leaps
-from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 
 pytestmark = pytest.mark.full
 

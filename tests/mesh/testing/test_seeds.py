@@ -7,7 +7,7 @@ import uuid
 
 import pytest
 
-from mesh.api.sdk.spending import free_models
+from mesh.api.sdk.usage.spending import free_models
 from mesh.features.agents import prices
 from mesh.testing import Cluster
 from mesh.testing.virtual.patches import virtual_time

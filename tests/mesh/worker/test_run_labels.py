@@ -60,7 +60,7 @@ def test_a_task_with_a_rivals_branch_is_taken_last_but_without_a_wait(site, monk
     ben = site.nodes.client("two", node="ben")
     worker = worker_of(site)
     with site.nodes.cut_off("ben"):
-        monkeypatch.setattr("mesh.features.policy.budget_shares.silence_s_max", lambda *_: 0)
+        monkeypatch.setattr("mesh.features.budgets.budget_shares.silence_s_max", lambda *_: 0)
         Worker.of(ben, clone(site.origin, "two"), Shell(), branch="main").do(site.task, "touch a")
         taken = []
         for _ in range(2):

@@ -13,8 +13,8 @@ from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetR
 from mesh.replica.write.writer import Submitted
 from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.backlog.claims import ClaimIndex
-from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.task_state import Step
+from mesh.worknode.lifecycle.obstacles import WaitReason
+from mesh.worknode.state.task_state import Step
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.worknode.queries import NOW_MS, query_results

@@ -11,10 +11,10 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, ReleaseTask, SetRegister
 from mesh.replica.write.writer import Submitted
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, QUESTION
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json
+from mesh.worknode.lifecycle.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, QUESTION
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import from_json
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import raw_writer, root_writer
 from tests.mesh.replica.world import Node, new_mesh, node_of

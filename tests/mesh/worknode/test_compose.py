@@ -20,13 +20,13 @@ from mesh.core.writes import (
     SetMulti,
     SetRegister,
 )
-from mesh.worknode.compose import create_writes, field_of, shared_key, update_writes
-from mesh.worknode.dates import parse_instant
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import ParseContext, parse
-from mesh.worknode.reading import FieldReader
-from mesh.worknode.schema import Field, Kind
-from mesh.worknode.text import (
+from mesh.worknode.items.compose import create_writes, field_of, shared_key, update_writes
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.parsing import ParseContext, parse
+from mesh.worknode.items.schema import Field, Kind
+from mesh.worknode.lookup.reading import FieldReader
+from mesh.worknode.syntax.dates import parse_instant
+from mesh.worknode.syntax.text import (
     from_json,
     iso,
     parse_decimal,

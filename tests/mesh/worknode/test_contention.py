@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from capability.ops import NS_PLAIN
 from crdt.cells import MULTI, dot
-from mesh.worknode.contention import CHANGES_MAX, TALLY_PREFIX, Tally, tally_of, tally_write
-from mesh.worknode.store import Store
+from mesh.worknode.state.store import Store
+from mesh.worknode.system.contention import CHANGES_MAX, TALLY_PREFIX, Tally, tally_of, tally_write
 
 ROOT, SHOP = b"r" * 16, b"s" * 16
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
 from mesh.operations.local_time import LocalZone
-from mesh.worknode.dates import parse_instant
+from mesh.worknode.syntax.dates import parse_instant
 
 ZONE = timezone(timedelta(hours=1))
 NOW = datetime(2026, 12, 16, 12, 0, tzinfo=ZONE)

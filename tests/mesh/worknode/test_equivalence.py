@@ -22,7 +22,7 @@ from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, dot_entry, dot_index
 from crdt.encoded import decoded
 from crdt.hlc import pack
 from mesh.core.writes import AddToSet, Append, Increment, RemoveFromSet, SetMulti, SetRegister
-from mesh.worknode import reading
+from mesh.worknode.lookup import reading
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import (
     add,

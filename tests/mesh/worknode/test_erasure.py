@@ -11,7 +11,7 @@ from capability.values import TAG_DECIMAL, TAG_LIST, TAG_PAIRS, check_value
 from crdt.codec import encode
 from mesh.storage.blobs import BLOCK_BYTES
 from mesh.storage.redacted_files import contains, erase_from_output
-from mesh.worknode.erasure import Eraser, erased
+from mesh.worknode.items.erasure import Eraser, erased
 
 SECRET = 'pä"ss-w0rd–xyz'
 PIECES = (SECRET, SECRET[:10], json.dumps(SECRET), "…", "a", "p", "q", "é", " " * 80)

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from mesh.worknode.error_fingerprint import (
+from mesh.worknode.syntax.error_fingerprint import (
     SAME,
     SIMILAR,
     TEXT_CHARACTERS_MAX,

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.worknode.hosts import Host, Hosts
+from mesh.worknode.swarms.hosts import Host, Hosts
 
 KEYS = st.binary(min_size=32, max_size=32)
 HOSTS = st.lists(st.builds(Host.of, st.text(), KEYS), min_size=1, unique_by=lambda it: it.key_start)

@@ -5,8 +5,8 @@ import pytest
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
 from crdt.cells import dot
 from crdt.hlc import COUNTER_BITS
-from mesh.worknode.task import IN_TRANSIT_MS, _in_transit_ms
-from mesh.worknode.task_state import Step, TaskState
+from mesh.worknode.backlog.task import IN_TRANSIT_MS, _in_transit_ms
+from mesh.worknode.state.task_state import Step, TaskState
 
 
 def step(n, code, value=None, *, cites=()):

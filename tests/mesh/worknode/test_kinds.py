@@ -11,10 +11,10 @@ from capability.values import check_value
 from crdt.codec import Value
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister
-from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON, TASK_STATUSES, KindRegistry
-from mesh.worknode.schema import Field, Kind, SchemaError
-from mesh.worknode.text import from_json
-from mesh.worknode.view import Views
+from mesh.worknode.items.kinds import BUILT_IN_KINDS, COMMON, TASK_STATUSES, KindRegistry
+from mesh.worknode.items.schema import Field, Kind, SchemaError
+from mesh.worknode.items.view import Views
+from mesh.worknode.syntax.text import from_json
 from tests.mesh.replica.world import new_mesh, node_of
 
 NAMES = [

@@ -8,7 +8,9 @@ from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.permit import Voters
 from crdt.cells import REGISTER, dot
 from crdt.codec import encode
-from mesh.worknode.levels import (
+from mesh.worknode.state.record import Creation
+from mesh.worknode.state.store import Origin, Store
+from mesh.worknode.system.levels import (
     DECISIONS,
     LEVEL_PREFIX,
     Level,
@@ -17,8 +19,6 @@ from mesh.worknode.levels import (
     level_of,
     levels_for,
 )
-from mesh.worknode.record import Creation
-from mesh.worknode.store import Origin, Store
 
 ROOT, TEAM, SHOP = b"r" * 16, b"t" * 16, b"s" * 16
 OLD, NEW = SeedSigner(b"o" * 32), SeedSigner(b"n" * 32)

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from mesh.worknode import origins as module
-from mesh.worknode.origins import Origin, Origins, Stops
+from mesh.worknode.state import origins as module
+from mesh.worknode.state.origins import Origin, Origins, Stops
 
 pytestmark = pytest.mark.full
 

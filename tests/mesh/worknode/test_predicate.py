@@ -7,8 +7,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.predicate import CONDITION_CHARACTERS_MAX, Predicate, quoted
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.items.predicate import CONDITION_CHARACTERS_MAX, Predicate, quoted
 
 NOW_MS = 1_800_000_000_000  # 2027-01-15T08:00:00Z
 PARSING = ParseContext(now_ms=NOW_MS)

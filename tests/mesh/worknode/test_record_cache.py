@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.tree import Move
 from mesh.core.errors import DamagedRecord
-from mesh.worknode import pages, record_cache
-from mesh.worknode.record import (
+from mesh.worknode.state import pages, record_cache
+from mesh.worknode.state.record import (
     Creation,
     Worknode,
     is_created,
@@ -18,7 +18,7 @@ from mesh.worknode.record import (
     unpack_creates,
     unpack_record,
 )
-from mesh.worknode.record_cache import RecordCache
+from mesh.worknode.state.record_cache import RecordCache
 
 numbers = st.integers(0, 2**63 - 1)
 values = (

@@ -12,10 +12,10 @@ from capability.ids import CLASS_SHARED, TRASH, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import NotFound, UsageError
 from mesh.core.writes import Create, Move, SetRegister
-from mesh.worknode.names import index_of, prefixed, short_id
-from mesh.worknode.resolve import resolve
-from mesh.worknode.store import Origin
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import index_of, prefixed, short_id
+from mesh.worknode.state.store import Origin
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.replica.world import Node, new_mesh, node_of
 
 

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt.tree import Move
-from mesh.worknode import siblings
-from mesh.worknode.record import Creation
-from mesh.worknode.siblings import Siblings
-from mesh.worknode.store import Origin, Store
+from mesh.worknode.state import siblings
+from mesh.worknode.state.record import Creation
+from mesh.worknode.state.siblings import Siblings
+from mesh.worknode.state.store import Origin, Store
 
 ROOT = b"r" * 16
 PARENTS = (ROOT, b"p" * 16, b"q" * 16)

@@ -10,8 +10,8 @@ from typing import Any
 from capability.ids import CLASS_SHARED, worknode_id
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, dot
 from crdt.tree import Move
-from mesh.worknode.statehash import StateHash
-from mesh.worknode.store import Creation, Origin, Store
+from mesh.worknode.state.statehash import StateHash
+from mesh.worknode.state.store import Creation, Origin, Store
 from tests.vectors.naive import pack, to_json
 
 VECTOR = Path(__file__).parents[2] / "vectors" / "state.json"

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from mesh.worknode import steps
-from mesh.worknode.steps import Fork, Step, StepLog, step_batches
+from mesh.worknode.resumption import steps
+from mesh.worknode.resumption.steps import Fork, Step, StepLog, step_batches
 
 TASK = bytes(16)
 

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
 from crdt.cells import dot
-from mesh.worknode.record import Worknode, pack_record, unpack_record
-from mesh.worknode.task_state import ATTEMPTS_SKIPPED_MAX, Step, TaskState, token_of
+from mesh.worknode.state.record import Worknode, pack_record, unpack_record
+from mesh.worknode.state.task_state import ATTEMPTS_SKIPPED_MAX, Step, TaskState, token_of
 
 CODES = {
     "claim": OP_CLAIM,

@@ -8,7 +8,12 @@ from hypothesis import strategies as st
 from capability import ops
 from crdt.cells import DotCell
 from crdt.text import has_conflict
-from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions, new_version
+from mesh.worknode.syntax.text_versions import (
+    VERSION_CELLS,
+    TextHistory,
+    live_versions,
+    new_version,
+)
 
 FIELD, BASE = "description", [f"old {n}" for n in range(6)]
 REPLICA, POSITION = st.integers(0, 2), st.integers(0, 20)

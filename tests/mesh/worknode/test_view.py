@@ -20,10 +20,10 @@ from mesh.core.writes import (
     SetMulti,
     SetRegister,
 )
-from mesh.worknode import names
-from mesh.worknode.names import path_of, safe_name, title_of
-from mesh.worknode.text import id_text
-from mesh.worknode.view import Views, walk
+from mesh.worknode.items.view import Views, walk
+from mesh.worknode.lookup import names
+from mesh.worknode.lookup.names import path_of, safe_name, title_of
+from mesh.worknode.syntax.text import id_text
 from tests.mesh.replica.world import Node, admit, new_mesh, node_of, seed
 
 KEYS = {

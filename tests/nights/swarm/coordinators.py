@@ -16,7 +16,7 @@ import trio
 import mesh
 from mesh.api.socket.client import NodeError
 from mesh.features.pruning import service
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.nights.seams import replacing
 from tests.nights.swarm.agents import AgentsNight
 from tests.nights.swarm.orders import TIMEOUTS_S, Orders

@@ -19,7 +19,7 @@ from mesh.core.errors import NotFound
 from mesh.core.limits import BEAT_MS
 from mesh.features.agents.attempts import ATTEMPTS_LISTED_MAX
 from mesh.swarm.offers import is_holder_unresponsive
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.nights.swarm.draw import Worker
 from tests.nights.swarm.ledger import SYNC_S, End
 

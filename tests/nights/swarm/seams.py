@@ -23,7 +23,9 @@ import anyio.from_thread
 import outcome
 import trio
 
-from mesh.api.sdk import job_threads, link, loop
+from mesh.api.sdk import link
+from mesh.api.sdk.loops import loop
+from mesh.api.sdk.process import job_threads
 from mesh.observe import processes
 from mesh.storage.home import Home
 from tests.nights.seams import replacing

@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import patch
 
 import mesh
-from mesh.api.sdk import step_once
-from mesh.features.reporting import unknown_calls
+from mesh.api.sdk.steps import step_once
+from mesh.features.reporting.waiting import unknown_calls
 from tests.judging.history import ALL
 from tests.judging.orders import MISHAPS, Checkout, Payment, orders_in
 from tests.judging.programs import drive

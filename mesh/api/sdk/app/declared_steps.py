@@ -19,11 +19,11 @@ from crdt.classes import frozen
 from mesh.api.sdk.app.step_names import Namer
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
-from mesh.api.sdk.failures import members
+from mesh.api.sdk.raised.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.returns import result_name
 from mesh.api.sdk.replay.scopes import SCOPE
-from mesh.api.sdk.step_bodies import BODIES, ONCE, Once
+from mesh.api.sdk.steps.step_bodies import BODIES, ONCE, Once
 from mesh.api.sdk.typed.annotations import Unresolved, hint_of, namespace_of
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import Duration, seconds_of, task_fields

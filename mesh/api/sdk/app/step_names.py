@@ -16,7 +16,7 @@ from uuid import UUID
 
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.signatures import signature_of
-from mesh.api.sdk.step_bodies import OnceName
+from mesh.api.sdk.steps.step_bodies import OnceName
 from mesh.core.errors import Mistake, UsageError
 
 #: What the name of a `once` step may use, since its text follows from its value alone.

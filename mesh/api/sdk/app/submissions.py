@@ -21,7 +21,6 @@ from mesh.api.sdk.app.options import Limits, Options, fields_of_task, refuse_unk
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.documents import name_of, pairs
 from mesh.api.sdk.errors import error_of
-from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.mapping import (
     BATCH_CHARACTERS,
     BATCH_TASKS,
@@ -32,10 +31,11 @@ from mesh.api.sdk.mapping import (
     result_details,
     title_of,
 )
+from mesh.api.sdk.process.helpers import masked
 from mesh.api.sdk.results import details_of, end_of, value_of
-from mesh.api.sdk.run import CURRENT
+from mesh.api.sdk.runs.run import CURRENT
 from mesh.api.sdk.session import Session
-from mesh.api.sdk.step_maps import Children, with_types
+from mesh.api.sdk.steps.step_maps import Children, with_types
 from mesh.api.sdk.values import Packed, tenant_and_lock
 from mesh.api.sdk.verbs import absolute_paths
 from mesh.api.sdk.work import ClaimedTask

@@ -3,7 +3,7 @@ The rules by which a later run knows a call again, and gets what an earlier run 
 
 A handler starts again from its first line after each retry, question or wait. Its calls have no
 identity of their own, so they are matched with the stored steps by name, number and arguments.
-`mesh.api.sdk.steps` applies these rules to each call.
+`mesh.api.sdk.steps.steps` applies these rules to each call.
 
 Matching a call:
 

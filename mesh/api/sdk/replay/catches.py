@@ -30,13 +30,13 @@ from typing import Final
 
 from crdt.classes import define
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported
-from mesh.api.sdk.failures import members
+from mesh.api.sdk.raised.failures import members
+from mesh.api.sdk.raised.step_errors import described, message_of
 from mesh.api.sdk.replay.branches import Branch, are_together, next_tick
 from mesh.api.sdk.replay.checks import Checks
 from mesh.api.sdk.replay.digests import ABRIDGED, Fingerprint
 from mesh.api.sdk.replay.line import ErrorNote, Follower, Line, Record
 from mesh.api.sdk.replay.scopes import Scope
-from mesh.api.sdk.step_errors import described, message_of
 from mesh.core import step_keys
 
 #: The errors of steps that a run keeps track of, as many as a task may have steps. A guess.

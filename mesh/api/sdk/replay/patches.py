@@ -5,7 +5,8 @@ A task that is already past the call must stay on its old path. The task is past
 line has a record that this run has not reached yet when it makes the call. It may also be past the
 call if an earlier run has ended without a word, as by a crash, since a step is stored only at its
 end. The first answer for a name holds for the whole part. Only a rollback changes it, from true to
-false: `mesh.worknode.patches` finds the steps that code without the call has stored since.
+false: `mesh.worknode.resumption.patches` finds the steps that code without the call has stored
+since.
 """
 
 from __future__ import annotations

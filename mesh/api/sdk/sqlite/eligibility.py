@@ -1,4 +1,4 @@
-"""Which tasks in a SQLite task file are ready, by the rules of `mesh.worknode.obstacles`."""
+"""Which tasks in a task file are ready, by the rules of `mesh.worknode.lifecycle.obstacles`."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Final
 from capability.ids import WorknodeId
 from crdt.classes import frozen
 from mesh.core import sessions
-from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.obstacles import (
+from mesh.worknode.lifecycle.obstacles import (
     Obstacle,
     WaitReason,
     inherited_dependencies,
     inherited_obstacle,
     own_obstacle,
 )
-from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
+from mesh.worknode.lifecycle.stage import END_STAGES, Stage, stage_by_obstacle
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.syntax.fuzzy_match import searchable
+from mesh.worknode.syntax.text import id_bytes, id_text, parse_nanoseconds
 
 if TYPE_CHECKING:
     from mesh.api.sdk.sqlite.views import Transaction

@@ -12,8 +12,8 @@ import anyio
 from anyio import to_thread
 
 from crdt.classes import define
-from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.link import Caller
+from mesh.api.sdk.process.helpers import BackgroundTasks
 from mesh.api.sdk.session import ConnectedSession
 from mesh.api.sdk.sqlite import values, work, worknodes
 from mesh.api.sdk.sqlite.schema import TaskFile
@@ -23,7 +23,7 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.tree import FILTERS
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 
 #: Polling interval for events; one poll costs about 0.1 ms.
 POLL_S: Final = 0.2

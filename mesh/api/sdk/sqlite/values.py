@@ -12,8 +12,8 @@ from mesh.core.errors import Precondition
 from mesh.core.json_values import RESULT_MARK, is_same_input, restored_result
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
-from mesh.worknode.inputs import INPUT
-from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.lifecycle.stage import END_STAGES, Stage
+from mesh.worknode.swarms.inputs import INPUT
 
 
 def create(tx: Transaction, args: dict[str, Any]) -> Any:

@@ -12,10 +12,10 @@ from mesh.api.sdk.sqlite.eligibility import stage
 from mesh.core import sessions
 from mesh.core.errors import NotFound, UsageError
 from mesh.core.json_values import RESULT_MARK
-from mesh.worknode.inputs import INPUT
-from mesh.worknode.names import safe_name
-from mesh.worknode.resolve import PREFIX_CHARACTERS_MIN
-from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, iso
+from mesh.worknode.items.resolve import PREFIX_CHARACTERS_MIN
+from mesh.worknode.lookup.names import safe_name
+from mesh.worknode.swarms.inputs import INPUT
+from mesh.worknode.syntax.text import ID_CHARACTERS, SHORT_CHARACTERS, iso
 
 #: The parent of top-level Worknodes, named by `/` or `.`.
 ROOT: Final = ""

@@ -17,12 +17,12 @@ from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.json_values import RESULT_MARK, result_mark
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import is_running
+from mesh.worknode.backlog.task import RETRY_MS_MAX
+from mesh.worknode.lifecycle.obstacles import column_of
 from mesh.worknode.lifecycle.status import RETRIES_DEFAULT
-from mesh.worknode.obstacles import column_of
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import RETRY_MS_MAX
-from mesh.worknode.task_state import STARTED
-from mesh.worknode.text import id_text, instant_value, iso, parse_duration
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.task_state import STARTED
+from mesh.worknode.syntax.text import id_text, instant_value, iso, parse_duration
 
 #: Tasks that are ready unless deferred. The terms match the index `worknodes_free` exactly.
 _READY: Final = """

@@ -17,16 +17,16 @@ from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet,
 from mesh.operations.arguments import any_of
 from mesh.operations.local_time import LocalZone
 from mesh.operations.shorthands import changes_of
-from mesh.worknode.compose import check_expected, create_writes, shared_key, update_writes
-from mesh.worknode.fuzzy_match import choice_of, unaccented
-from mesh.worknode.inputs import INPUT
-from mesh.worknode.kinds import BUILT_IN_KINDS, KindRegistry
-from mesh.worknode.parsing import ParseContext
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import SETTLED
-from mesh.worknode.task_state import ENDED, FREE
-from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanoseconds, to_json
-from mesh.worknode.urgency import PRIORITY_DEFAULT, urgency_of
+from mesh.worknode.backlog.task import SETTLED
+from mesh.worknode.backlog.urgency import PRIORITY_DEFAULT, urgency_of
+from mesh.worknode.items.compose import check_expected, create_writes, shared_key, update_writes
+from mesh.worknode.items.kinds import BUILT_IN_KINDS, KindRegistry
+from mesh.worknode.items.parsing import ParseContext
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.state.task_state import ENDED, FREE
+from mesh.worknode.swarms.inputs import INPUT
+from mesh.worknode.syntax.fuzzy_match import choice_of, unaccented
+from mesh.worknode.syntax.text import id_bytes, id_text, iso, node_of, parse_nanoseconds, to_json
 
 #: Fields that only a running node can enforce.
 _UNSUPPORTED_FIELDS: Final = frozenset(

@@ -9,7 +9,7 @@ import re
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from mesh.worknode.fuzzy_match import as_choice
+from mesh.worknode.syntax.fuzzy_match import as_choice
 
 #: Task statuses by their names in Claude Flow.
 STATUSES: Final = {

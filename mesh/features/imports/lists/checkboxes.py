@@ -7,7 +7,7 @@ from typing import Final
 
 from crdt.classes import frozen
 from mesh.features.imports.items import Item
-from mesh.worknode.fuzzy_match import is_deferred
+from mesh.worknode.syntax.fuzzy_match import is_deferred
 
 #: `[x]` is no box before `(`, `[` or `:`, as in a link. Kiro's star marks an optional task.
 _BOX: Final = re.compile(

@@ -16,11 +16,11 @@ from capability.ops import NS_SELF
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.parsed import ParsedList
-from mesh.worknode.inputs import INPUT, INPUT_DETAILS, split_text
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.schema import Field
-from mesh.worknode.text import parse_nanoseconds
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.schema import Field
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.swarms.inputs import INPUT, INPUT_DETAILS, split_text
+from mesh.worknode.syntax.text import parse_nanoseconds
 
 _View = dict[str, Any]
 _REQUIRED_KEYS: Final = frozenset({"id", "short", "kind", "title", "parent", "fields"})

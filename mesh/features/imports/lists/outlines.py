@@ -26,7 +26,7 @@ from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_rows import read_table
 from mesh.features.imports.lists.vocabulary import role_of
 from mesh.features.imports.records import Remark
-from mesh.worknode.fuzzy_match import is_deferred
+from mesh.worknode.syntax.fuzzy_match import is_deferred
 
 _TASK_LIKE: Final = re.compile(
     r"(?:^|[-*+>|])\s{0,8}\[[ xX~>/-]\](?![(\[:])\W{0,8}\w"

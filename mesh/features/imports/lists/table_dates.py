@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from mesh.core.errors import UsageError
 from mesh.operations.local_time import LocalZone
-from mesh.worknode.dates import parse_instant
+from mesh.worknode.syntax.dates import parse_instant
 
 DateOrder = Literal["day", "month", ""]
 

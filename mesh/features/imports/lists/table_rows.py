@@ -25,8 +25,8 @@ from mesh.features.imports.lists.vocabulary import (
     unit_of,
 )
 from mesh.features.imports.statuses import CLOSED, status_of
-from mesh.worknode.fuzzy_match import as_choice, is_deferred, priority_of
-from mesh.worknode.text import parse_duration
+from mesh.worknode.syntax.fuzzy_match import as_choice, is_deferred, priority_of
+from mesh.worknode.syntax.text import parse_duration
 
 _LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related": "related"}
 _LINK_ROLES: Final = ("parent", *_LINK_TYPES)

@@ -11,7 +11,7 @@ from mesh.features.imports.items import LEGACY, Item
 from mesh.features.imports.lists.json_record import is_empty
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.vocabulary import set_status
-from mesh.worknode.fuzzy_match import priority_of
+from mesh.worknode.syntax.fuzzy_match import priority_of
 
 _STATUSES: Final = {"review": "pending"}
 _DEFAULT_TAG: Final = "master"

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from mesh.features.imports.file_text import file_text
-from mesh.worknode.fuzzy_match import composed
+from mesh.worknode.syntax.fuzzy_match import composed
 
 _INVISIBLE: Final = re.compile("[\0\u200b\u2060\ufeff\u00ad]")
 #: A whole file in one code fence, as copied from a chat.

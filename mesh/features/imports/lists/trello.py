@@ -11,7 +11,7 @@ from mesh.features.imports.items import Item
 from mesh.features.imports.lists.json_record import JsonRecord, name_of
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.statuses import CLOSED, HELD, understood_status
-from mesh.worknode.fuzzy_match import is_deferred
+from mesh.worknode.syntax.fuzzy_match import is_deferred
 
 _Row = dict[str, Any]
 #: Keys of a card that repeat others or only concern Trello's display.

@@ -8,7 +8,7 @@ from typing import Final
 
 from mesh.features.imports.items import Item
 from mesh.features.imports.statuses import HELD, status_of, understood_status
-from mesh.worknode.fuzzy_match import as_choice
+from mesh.worknode.syntax.fuzzy_match import as_choice
 
 #: Headings in English and German, by the role of their column.
 _HEADINGS: Final = {

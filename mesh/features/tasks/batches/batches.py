@@ -1,4 +1,8 @@
-"""Finding and cancelling the tasks of a batch. `mesh.worknode.batches` has their stored form."""
+"""
+Finding and cancelling the tasks of a batch.
+
+`mesh.worknode.swarms.batches` has their stored form.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,12 @@ from mesh.features.index.subtrees import Where, scan
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, query_slices, refresh_backlog
 from mesh.replica.replica import Replica
-from mesh.worknode.batches import (
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lifecycle.stage import END_STAGES, Stage
+from mesh.worknode.lookup.names import short_id, title_of
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import is_status_change
+from mesh.worknode.swarms.batches import (
     batch_of,
     by_input_size,
     cancellation_write,
@@ -28,11 +37,6 @@ from mesh.worknode.batches import (
     left_out,
     stored_key,
 )
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import is_status_change
-from mesh.worknode.view import WorknodeSummary
 
 _REASON: Final = "its batch was cancelled"
 #: The tasks that are changed in one entry.

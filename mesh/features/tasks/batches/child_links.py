@@ -9,11 +9,11 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode import once
-from mesh.worknode.counterparts import Counterparts, derived_tasks
-from mesh.worknode.lost_tickets import loss_for
-from mesh.worknode.made_tasks import known_maker, link_write, linked_maker, maker_write
-from mesh.worknode.parts import address_of
+from mesh.worknode.resumption.made_tasks import known_maker, link_write, linked_maker, maker_write
+from mesh.worknode.resumption.parts import address_of
+from mesh.worknode.tickets import once
+from mesh.worknode.tickets.counterparts import Counterparts, derived_tasks
+from mesh.worknode.tickets.lost_tickets import loss_for
 
 
 async def name_maker(context: Context, maker: WorknodeId, children: Iterable[WorknodeId]) -> None:

@@ -14,9 +14,9 @@ import trio
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.store import Store
-from mesh.worknode.task_messages import addressed_by
+from mesh.worknode.resumption.task_messages import addressed_by
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.store import Store
 
 
 @define(eq=False)

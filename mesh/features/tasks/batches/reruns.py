@@ -21,19 +21,19 @@ from mesh.observe.processes import is_running
 from mesh.operations.args import ValuesBeginArgs, ValuesEndArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.batches import (
+from mesh.worknode.items.compose import shared_key
+from mesh.worknode.lifecycle.stage import END_STAGES
+from mesh.worknode.lookup.names import WorknodeRef, is_archived, reference
+from mesh.worknode.resumption.pruned import is_spent
+from mesh.worknode.state.store import Store
+from mesh.worknode.swarms.batches import (
     batch_of,
     by_input_writes,
     is_by_input,
     left_out_writes,
     stored_key,
 )
-from mesh.worknode.compose import shared_key
-from mesh.worknode.names import WorknodeRef, is_archived, reference
-from mesh.worknode.pruned import is_spent
-from mesh.worknode.stage import END_STAGES
-from mesh.worknode.store import Store
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 
 #: The most batches whose waiting process is remembered. A forgotten batch counts as abandoned.
 _AWAITED_MAX: Final = 10_000

@@ -21,11 +21,11 @@ from mesh.operations.args import BatchPageArgs, ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.operations.timeslice import query_slices
-from mesh.worknode.inputs import input_of, input_preview
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.redaction import redacted
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_text
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.swarms.inputs import input_of, input_preview
+from mesh.worknode.syntax.redaction import redacted
+from mesh.worknode.syntax.text import id_text
 
 #: How much of a value a page shows.
 _PREVIEW_CHARACTERS_MAX: Final = 300

@@ -15,8 +15,8 @@ from mesh.features.query.export import cell, json_line
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.storage.mounts import has_temporary_folder, temporary_folder
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import Json
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.syntax.text import Json
 
 #: The most columns for the keys of the inputs, and for those of the results.
 KEY_COLUMNS_MAX: Final = 1_000

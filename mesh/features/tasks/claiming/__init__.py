@@ -3,8 +3,8 @@ Who may start which task, and the claim that records the start.
 
 The backlog knows what keeps a task from everyone, but much depends on the caller, such as
 permissions and assignment. Every offer goes through one eligibility rule, so that a listing and a
-worker agree on what may start. The rule sees only the local replica; `mesh.worknode.task_state`
-chooses the winner of concurrent claims.
+worker agree on what may start. The rule sees only the local replica;
+`mesh.worknode.state.task_state` chooses the winner of concurrent claims.
 
 From an offer to a claim:
 

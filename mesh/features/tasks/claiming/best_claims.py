@@ -36,14 +36,14 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.run_ends import end_writes
 from mesh.features.agents.worker_versions import version_writes
-from mesh.features.policy.majority import is_claim_stored, standing_for
-from mesh.features.policy.spending import one_reading
-from mesh.features.policy.when_apart import (
+from mesh.features.budgets.spending import one_reading
+from mesh.features.query.listing import Brief, brief
+from mesh.features.splits.majority import is_claim_stored, standing_for
+from mesh.features.splits.when_apart import (
     absences,
     is_cut_off_from_owner,
     must_skip_attempt,
 )
-from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.claiming.arbitration import cleared
 from mesh.features.tasks.claiming.claims import (
     claiming,
@@ -80,8 +80,8 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.duplicates import SPLIT
-from mesh.worknode.view import WorknodeSummary
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lifecycle.duplicates import SPLIT
 
 #: Claims that one `ready --claim` may lose to other agents before it gives up. A guess.
 _ATTEMPTS_MAX: Final = 16

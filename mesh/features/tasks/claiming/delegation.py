@@ -32,12 +32,12 @@ from mesh.swarm.delegation import (
     Permissions,
     is_helper_grant,
 )
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.record import CLAIMABLE
+from mesh.worknode.syntax.text import id_text
 
 #: The interval between two steps of the controller.
 STEP_S: Final = 1.0

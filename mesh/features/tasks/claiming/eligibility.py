@@ -24,12 +24,12 @@ from mesh.engine.absences import Absences
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
+from mesh.features.budgets.spending import Spending, spending_on
 from mesh.features.files.reach import file_obstacle
 from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
-from mesh.features.policy.spending import Spending, spending_on
-from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import filter_of
+from mesh.features.splits.when_apart import absences, apart_obstacle
 from mesh.features.tasks.claiming.delegation import grant_lasts
 from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_back
@@ -48,13 +48,13 @@ from mesh.operations.specs.tree import FILTERS
 from mesh.replica.replica import Replica
 from mesh.swarm.hiccups import Hiccup
 from mesh.worknode.backlog.search import Shortcuts
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS
-from mesh.worknode.gates import VALIDATE, checked_task
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.task import skills_in
+from mesh.worknode.backlog.task import skills_in
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.lifecycle.gates import VALIDATE, checked_task
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.lookup.reading import read_fields
 
 
 @statically_frozen(kw_only=True)

@@ -17,10 +17,9 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, counted_runs
-from mesh.features.policy.budgets import BudgetView, show
-from mesh.features.policy.gates import review_gates
-from mesh.features.policy.running_totals import Unlogged, unlogged
-from mesh.features.policy.spending import (
+from mesh.features.budgets.budgets import BudgetView, show
+from mesh.features.budgets.running_totals import Unlogged, unlogged
+from mesh.features.budgets.spending import (
     UNITS,
     WARNING_SHARE,
     Budget,
@@ -28,19 +27,20 @@ from mesh.features.policy.spending import (
     is_hard,
     spending_on,
 )
+from mesh.features.policy.gates import review_gates
 from mesh.features.tasks.steering.instructions import is_handlers
 from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
-from mesh.worknode.delivery import ATTESTED
-from mesh.worknode.gates import check_id, checked_task
-from mesh.worknode.names import reference
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.parts import current_part, latest_part, part_of, restarted_hlc
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json, id_bytes, to_json
+from mesh.worknode.lifecycle.delivery import ATTESTED
+from mesh.worknode.lifecycle.gates import check_id, checked_task
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import current_part, latest_part, part_of, restarted_hlc
+from mesh.worknode.syntax.text import from_json, id_bytes, to_json
 
 #: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
 #: task's own usage is then counted from that write.

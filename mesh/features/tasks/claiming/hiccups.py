@@ -21,8 +21,8 @@ from mesh.operations.context import Context
 from mesh.replica.transient import is_ephemeral
 from mesh.swarm.hiccups import Hiccup
 from mesh.swarm.selection import ACTIVE_MS
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lookup.names import ancestors_of
 
 WAITS: Final = Obstacle(
     WaitReason.APART,

@@ -6,12 +6,12 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.features.policy import host_lists
+from mesh.features.splits import host_lists
 from mesh.operations.context import Context
-from mesh.worknode import once
-from mesh.worknode.lost_tickets import loss_for
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.store import Store
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.state.store import Store
+from mesh.worknode.tickets import once
+from mesh.worknode.tickets.lost_tickets import loss_for
 
 AFTER_A_LOSS: Final = (
     "may have made its `once` call already, since a host was restored from a backup or forgotten"

@@ -8,8 +8,8 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.context import Context
-from mesh.worknode.names import ancestors_of, path_of, short_id, title_of
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.names import ancestors_of, path_of, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
 
 _NAMED_MAX: Final = 5
 #: The most urgent open tasks outside the project that are looked at. A guess.

@@ -8,7 +8,7 @@ from capability.ids import WorknodeId
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.rights import parked_claimant
-from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 
 CLOCK_HINT: Final = "correct the wrong clock; `mesh doctor` says which one it is"
 

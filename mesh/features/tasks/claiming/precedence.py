@@ -23,21 +23,21 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.bounded import drop_oldest
 from mesh.features.agents.usage import reports_of
-from mesh.features.policy.budget_shares import is_near
-from mesh.features.policy.running_totals import RunningTotals
+from mesh.features.budgets.budget_shares import is_near
+from mesh.features.budgets.running_totals import RunningTotals
 from mesh.features.tasks.claiming.eligibility import REPAIR, over_budget
 from mesh.features.tasks.claiming.hard_budgets import costly_for, is_costly
 from mesh.features.tasks.steering.instructions import is_persons
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
-from mesh.worknode import stops
-from mesh.worknode.delivery import ATTESTED
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.made_tasks import mapped_tasks
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import Store
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.made_tasks import mapped_tasks
+from mesh.worknode.state.store import Store
 
 #: A reviewer, a lander or the machine with the conversation gets this long to take a task.
 HANDOVER_MS: Final = 60_000

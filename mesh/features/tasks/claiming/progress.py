@@ -28,10 +28,10 @@ from mesh.operations.args import (
     ProgressArgs,
 )
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.parts import address_of
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.parts import address_of
+from mesh.worknode.syntax.text import Json
 
 AgentState = Literal["working", "away", "silent"]
 

@@ -27,7 +27,7 @@ from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
-from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 
 
 def unwritten_claims(node: Node, subtree: WorknodeId) -> int:

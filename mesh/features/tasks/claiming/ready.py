@@ -22,8 +22,8 @@ from mesh.features.agents.claim_views import (
     is_lease_expired,
 )
 from mesh.features.files.reach import file_obstacle
-from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import each_view, short_line
+from mesh.features.splits.when_apart import absences, apart_obstacle
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.claiming.once_waits import once_obstacle
@@ -36,9 +36,9 @@ from mesh.node.first_sync import missing_entries, why_claims_wait
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
-from mesh.worknode.obstacles import Column, column_of
-from mesh.worknode.text import id_text
-from mesh.worknode.view import Views, WorknodeSummary
+from mesh.worknode.items.view import Views, WorknodeSummary
+from mesh.worknode.lifecycle.obstacles import Column, column_of
+from mesh.worknode.syntax.text import id_text
 
 _CHECKPOINT_VIEWS: Final = 50
 

@@ -18,10 +18,10 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.names import ancestors_of
-from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.store import Store
+from mesh.worknode.lifecycle.obstacles import WaitReason
+from mesh.worknode.lookup.names import ancestors_of
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.store import Store
 
 #: Tasks of one reason that a search rereads. A guess.
 REREAD_MAX: Final = 16

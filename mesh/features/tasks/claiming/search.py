@@ -10,7 +10,7 @@ from attrs import evolve
 
 from capability.ids import WorknodeId
 from crdt.classes import define
-from mesh.features.policy.spending import has_hard_budgets, one_reading
+from mesh.features.budgets.spending import has_hard_budgets, one_reading
 from mesh.features.tasks.claiming.arbitration import TakenElsewhere
 from mesh.features.tasks.claiming.eligibility import TaskFilter
 from mesh.features.tasks.claiming.hard_budgets import is_costly

@@ -19,10 +19,10 @@ from mesh.features.agents.claim_views import current_delivery
 from mesh.features.tasks.claiming.eligibility import REVERT, Eligibility, TaskFilter
 from mesh.operations.context import Context
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.change_feed import ChangeFeed
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json, id_text, to_json
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.syntax.text import from_json, id_text, to_json
 
 #: A set with an element for each prerequisite of each stacked attempt.
 _STACKED: Final = "_stacked"

@@ -12,7 +12,7 @@ from functools import cache, partial
 from typing import Final
 
 from capability.ids import WorknodeId
-from mesh.features.policy.spending import spending_on, tenants_at_budget
+from mesh.features.budgets.spending import spending_on, tenants_at_budget
 from mesh.features.policy.starts import Starts, rate_of
 from mesh.node.node import Node
 

@@ -62,10 +62,13 @@ from mesh.operations.args import (
 )
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS, reopened_hlc
-from mesh.worknode.gates import checked_task, lineage
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.parts import (
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.delivery import DELIVERED_ATTEMPTS, reopened_hlc
+from mesh.worknode.lifecycle.gates import checked_task, lineage
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import (
     Part,
     address_of,
     closing_write,
@@ -73,12 +76,9 @@ from mesh.worknode.parts import (
     part_of,
     restarted_era,
 )
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import COMPLETED, FAILED, FREE, Step
-from mesh.worknode.text import id_text
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.state.task_state import COMPLETED, FAILED, FREE, Step
+from mesh.worknode.syntax.text import id_text
 
 #: The longest comment in which a result is kept while its task waits for subtasks.
 _NOTE_CHARACTERS_MAX: Final = 4_000

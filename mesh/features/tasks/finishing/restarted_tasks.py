@@ -18,13 +18,13 @@ from mesh.features.agents.questions import open_threads
 from mesh.features.tasks.steering.answers import record_withdrawal
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
-from mesh.worknode.part_mailboxes import KeyCache, Mailboxes
-from mesh.worknode.parts import current_part, is_given_up
-from mesh.worknode.stage import Stage
-from mesh.worknode.steps import continued_line
-from mesh.worknode.suspension import clearing_writes
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import COMPLETED, FAILED, FREE
+from mesh.worknode.backlog.task import Row
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.resumption.part_mailboxes import KeyCache, Mailboxes
+from mesh.worknode.resumption.parts import current_part, is_given_up
+from mesh.worknode.resumption.steps import continued_line
+from mesh.worknode.resumption.suspension import clearing_writes
+from mesh.worknode.state.task_state import COMPLETED, FAILED, FREE
 
 _GIVEN_UP: Final = "its task has ended, or goes on in another part"
 _PART_CANCELLED: Final = "its current part was cancelled"

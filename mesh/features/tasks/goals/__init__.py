@@ -3,8 +3,8 @@ Goals: tasks that an agent breaks down, and that a judge accepts.
 
 An agent that plans its own work could give itself any task and any file. So an agent only
 *proposes*, and the approval needs the permissions PLAN and WRITE. Finished subtasks also do not
-prove that their goal is met, so a judge can check the combined result. `mesh.worknode.goals`
-describes what is stored.
+prove that their goal is met, so a judge can check the combined result.
+`mesh.worknode.lifecycle.goals` describes what is stored.
 
 Planning:
 

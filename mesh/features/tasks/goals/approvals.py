@@ -10,14 +10,14 @@ from capability.permissions import PLAN, WRITE
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import is_person, permission_filter
-from mesh.features.policy.spending import budget_of
+from mesh.features.budgets.spending import budget_of
 from mesh.operations.args import BreakdownApprovalArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import lineage
-from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import to_json
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import to_json
 
 #: A plain register with the files of a proposed subtask.
 FILES: Final = "_proposed_files"

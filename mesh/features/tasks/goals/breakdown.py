@@ -2,7 +2,7 @@
 The life of a goal: an agent proposes its breakdown, a person decides, and its subtasks complete it.
 
 Proposing needs only the permissions of a worker. The approval needs PLAN, because it turns each
-subtask's list of files into a plan. `mesh.worknode.goals` describes what is stored.
+subtask's list of files into a plan. `mesh.worknode.lifecycle.goals` describes what is stored.
 
 A breakdown is a delivery of paused subtasks, so that a person can edit them with the usual
 commands. The goal is completed by a status write and not by a result, so every node may make that
@@ -42,24 +42,24 @@ from mesh.node.node import Node
 from mesh.operations.args import BreakdownCheckArgs, BreakdownFilesArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode import stops
-from mesh.worknode.gates import gates_at, lineage
-from mesh.worknode.goals import (
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.facts import Planned, PlanRejected
+from mesh.worknode.lifecycle.gates import gates_at, lineage
+from mesh.worknode.lifecycle.goals import (
     BREAKDOWN,
     is_goal,
     is_judged,
     subtasks_in,
 )
-from mesh.worknode.lifecycle.facts import Planned, PlanRejected
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import WorknodeRef, reference, short_id
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLOSED
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import id_text, to_json
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.record import CLOSED
+from mesh.worknode.state.task_state import COMPLETED
+from mesh.worknode.syntax.text import id_text, to_json
 
 #: What subtasks take from their goal, so that the same gates and workers apply to them.
 _INHERITED: Final = ("labels", "skills", "priority", "type", "max_retries", "assignees")

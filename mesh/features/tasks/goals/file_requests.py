@@ -30,11 +30,11 @@ from mesh.features.tasks.steering.answers import is_waiting, record_answer
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode import stops
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json, to_json
 
 #: Requests of one task that are granted without a person, where approval is off.
 ROUTINE_MAX: Final = 2

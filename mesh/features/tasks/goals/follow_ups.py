@@ -1,4 +1,4 @@
-"""Deciding on follow-ups. `mesh.worknode.follow_ups` describes what is stored."""
+"""Deciding on follow-ups. `mesh.worknode.decisions.follow_ups` describes what is stored."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from mesh.features.tasks.goals.proposal import SUBTASKS_MAX
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode import stops
-from mesh.worknode.follow_ups import is_in_follow_up
-from mesh.worknode.goals import is_goal
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import node_of
+from mesh.worknode.decisions import stops
+from mesh.worknode.decisions.follow_ups import is_in_follow_up
+from mesh.worknode.lifecycle.goals import is_goal
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import node_of
 
 #: What a follow-up takes from its goal, so that the same gates and workers apply to it.
 _INHERITED: Final = ("labels", "skills", "assignees")

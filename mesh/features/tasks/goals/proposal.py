@@ -12,8 +12,8 @@ from attrs import evolve
 from crdt.classes import frozen
 from mesh.core.errors import UsageError
 from mesh.features.policy.file_scopes import parse_patterns
-from mesh.worknode.compose import checked_title
-from mesh.worknode.text import Json
+from mesh.worknode.items.compose import checked_title
+from mesh.worknode.syntax.text import Json
 
 #: Guesses: what a person can judge in one review, and what still fits into a prompt.
 SUBTASKS_MAX: Final = 30

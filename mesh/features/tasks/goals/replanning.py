@@ -18,12 +18,12 @@ from mesh.features.tasks.goals.approvals import proposed_files
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import Gate
-from mesh.worknode.goals import is_goal, is_judged
 from mesh.worknode.lifecycle.facts import Dropped
+from mesh.worknode.lifecycle.gates import Gate
+from mesh.worknode.lifecycle.goals import is_goal, is_judged
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.task_state import FAILED
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.task_state import FAILED
 
 _REPLANNED: Final = "_replanned"
 _FAILED: Final = "It used its last attempt, and went back to the planner."

@@ -14,14 +14,14 @@ from capability.ids import TRASH, WorknodeId
 from mesh.core.writes import Move, Write
 from mesh.features.agents.claim_views import writer_for
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.gates import lineage
-from mesh.worknode.goals import is_goal, subtasks_in
+from mesh.worknode.decisions import stops
 from mesh.worknode.lifecycle.endings import is_ended
 from mesh.worknode.lifecycle.facts import Dropped, PlanApproved, Planned, Undone
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.goals import is_goal, subtasks_in
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.store import Store
-from mesh.worknode.task_state import CANCELLED, COMPLETED
+from mesh.worknode.state.store import Store
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED
 
 
 def _started_hlc(store: Store, task: WorknodeId) -> float:

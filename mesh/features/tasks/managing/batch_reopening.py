@@ -11,8 +11,8 @@ from mesh.features.tasks.managing.shortcuts import reopen_writes
 from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.stage import Stage
-from mesh.worknode.view import WorknodeSummary
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lifecycle.stage import Stage
 
 _ENDED: Final = frozenset({Stage.DONE, Stage.FAILED})
 

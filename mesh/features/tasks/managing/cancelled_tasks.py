@@ -19,13 +19,13 @@ from mesh.features.tree import handlers
 from mesh.operations.args import EditArgs, UpdateArgs
 from mesh.operations.context import Context
 from mesh.operations.shorthands import changes_of
-from mesh.worknode.declared import handled_by
-from mesh.worknode.names import is_archived
-from mesh.worknode.parts import ended_part
-from mesh.worknode.pruned import is_stub
-from mesh.worknode.resolve import resolve
-from mesh.worknode.task_state import CANCELLED
-from mesh.worknode.view import WorknodeSummary
+from mesh.worknode.items.declared import handled_by
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary
+from mesh.worknode.lookup.names import is_archived
+from mesh.worknode.resumption.parts import ended_part
+from mesh.worknode.resumption.pruned import is_stub
+from mesh.worknode.state.task_state import CANCELLED
 
 
 def _has_steps_to_keep(context: Context, item: WorknodeId) -> bool:

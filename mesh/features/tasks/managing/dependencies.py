@@ -18,13 +18,13 @@ from mesh.features.tasks.outcomes.results import BODY
 from mesh.features.tree.handlers import show, update_sets
 from mesh.operations.args import ArtifactsArgs, DepAddArgs, DepRemoveArgs, DepTreeArgs, DepWaiveArgs
 from mesh.operations.context import Context
-from mesh.worknode.files import INTERNAL_ROLES, file_record, files_of, is_internal
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.pruned import pruned_error
-from mesh.worknode.resolve import resolve
-from mesh.worknode.step_order import is_step
-from mesh.worknode.text import Json, id_text, node_value
-from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.backlog.step_order import is_step
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary, kind_of
+from mesh.worknode.lookup.names import short_id, title_of
+from mesh.worknode.outputs.files import INTERNAL_ROLES, file_record, files_of, is_internal
+from mesh.worknode.resumption.pruned import pruned_error
+from mesh.worknode.syntax.text import Json, id_text, node_value
 
 #: Kinds that count as artifacts.
 _DOCUMENTS: Final = frozenset({"artefact", "document", "report", "result"})

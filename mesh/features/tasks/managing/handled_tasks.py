@@ -9,8 +9,8 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Precondition
 from mesh.features.tasks.batches.mapped_tasks import has_undone_child
 from mesh.operations.context import Context
-from mesh.worknode.declared import handled_by
-from mesh.worknode.names import short_id
+from mesh.worknode.items.declared import handled_by
+from mesh.worknode.lookup.names import short_id
 
 _NAMED_MAX: Final = 10
 

@@ -13,13 +13,13 @@ from mesh.features.tasks.goals.breakdown import require_approved
 from mesh.features.tasks.managing.brake import Braking, braking
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.host_lists import origins
-from mesh.worknode.lost_tickets import lost_ms, resumption_write
-from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.parts import current_part
-from mesh.worknode.resolve import resolve
-from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import WorknodeSummary, kind_of
+from mesh.worknode.lookup.names import ancestors_of, short_id
+from mesh.worknode.resumption.parts import current_part
+from mesh.worknode.tickets.host_lists import origins
+from mesh.worknode.tickets.lost_tickets import lost_ms, resumption_write
 
 
 class Paused(WorknodeSummary, Braking):

@@ -37,18 +37,18 @@ from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, refresh_backlog
-from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
-from mesh.worknode.gates import checked_task
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import short_id
-from mesh.worknode.parts import current_part, part_of
-from mesh.worknode.pruned import require_unpruned
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.steps import fresh_start_write
-from mesh.worknode.task_state import CANCELLED
-from mesh.worknode.text import instant_value, parse_duration, to_json
-from mesh.worknode.view import Views, WorknodeSummary, kind_of
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.items.view import Views, WorknodeSummary, kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.resumption.parts import current_part, part_of
+from mesh.worknode.resumption.pruned import require_unpruned
+from mesh.worknode.resumption.steps import fresh_start_write
+from mesh.worknode.state.task_state import CANCELLED
+from mesh.worknode.syntax.fuzzy_match import alternatives, choice_of, searchable
+from mesh.worknode.syntax.text import instant_value, parse_duration, to_json
 
 #: How long a handed-off task is reserved for its recipient.
 HANDOFF_TIME: Final = "10m"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from capability.ids import WorknodeId
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.context import Context
-from mesh.worknode.declared import revival_writes
-from mesh.worknode.parts import current_part
-from mesh.worknode.task_state import FREE
+from mesh.worknode.items.declared import revival_writes
+from mesh.worknode.resumption.parts import current_part
+from mesh.worknode.state.task_state import FREE
 
 
 async def requeue(context: Context, task: WorknodeId, *, is_afresh: bool = False) -> None:

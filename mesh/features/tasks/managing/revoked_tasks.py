@@ -13,8 +13,8 @@ from mesh.features.policy.authorship import texts_of
 from mesh.features.tasks.managing.pause import pause
 from mesh.operations.args import RevokeArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import WorknodeRef, ancestors_of, reference
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.syntax.text import id_text
 
 _CHECKPOINT_TASKS: Final = 100
 

@@ -15,10 +15,10 @@ from mesh.features.tasks.goals import approvals
 from mesh.operations.args import ProjectModeArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import gates_over, lineage
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.roles import Role
+from mesh.worknode.lifecycle.gates import gates_over, lineage
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.system.roles import Role
 
 
 class ProjectMode(TypedDict):

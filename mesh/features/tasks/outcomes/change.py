@@ -17,10 +17,10 @@ from mesh.features.policy.plans import plans_over
 from mesh.features.tasks.outcomes import early_result
 from mesh.operations.args import DoneArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import reopened_hlc
+from mesh.worknode.lifecycle.delivery import reopened_hlc
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import read_fields
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import Json, to_json
 
 #: The register in which a worker records the latest commit of a task, with its bases.
 CHANGE: Final = "_change"

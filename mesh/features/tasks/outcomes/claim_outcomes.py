@@ -15,7 +15,7 @@ from mesh.core.writes import FinishTask, ReleaseTask, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import report_write, reports_of
-from mesh.features.policy.majority import standing_for
+from mesh.features.splits.majority import standing_for
 from mesh.features.tasks.outcomes.reruns import INTERRUPTED, rerun_writes
 from mesh.node.node import Node
 from mesh.node.sleeps import Sleeps
@@ -23,16 +23,17 @@ from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
-from mesh.worknode import stops, task_state
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.decisions import stops
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import is_archived, short_id
-from mesh.worknode.parts import restarted_era
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import id_text
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.names import is_archived, short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.resumption.parts import restarted_era
+from mesh.worknode.state import task_state
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import id_text
 
 
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:

@@ -16,9 +16,9 @@ from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.operations.context import Context
-from mesh.worknode.reading import read_fields
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import from_json, to_json
 
 #: The register that names the claim whose commit is awaited, and the agent's result, if any.
 _PENDING: Final = "_awaits_commit"

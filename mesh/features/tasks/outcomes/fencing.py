@@ -15,11 +15,11 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Conflict
 from mesh.core.workers import UNCONFIRMED_END, ClaimState
 from mesh.features.agents.claim_views import Caller
-from mesh.features.policy.majority import standing_for, without_barrier
+from mesh.features.splits.majority import standing_for, without_barrier
 from mesh.features.tasks.outcomes.claim_outcomes import abandon, claim_state
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.text import id_text
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.syntax.text import id_text
 
 #: The operations that write a run's outcome.
 FENCED: Final = frozenset({"done", "fail"})

@@ -16,8 +16,8 @@ from capability.ops import OP_RESULT
 from mesh.core import step_keys
 from mesh.features.tasks.outcomes.reruns import interruption_stamps, requeued_hlc
 from mesh.replica.replica import Replica
-from mesh.worknode.steps import Line
-from mesh.worknode.task_state import TAKEN_OVER, is_ok
+from mesh.worknode.resumption.steps import Line
+from mesh.worknode.state.task_state import TAKEN_OVER, is_ok
 
 
 def has_recovered(replica: Replica, task: WorknodeId, line: Line) -> bool:

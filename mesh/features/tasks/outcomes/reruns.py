@@ -18,9 +18,9 @@ from mesh.core.writes import Write
 from mesh.features.agents.run_ends import end_writes
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.duplicates import RUN_ENDS
-from mesh.worknode.reading import log, register
-from mesh.worknode.task_state import FREE, is_status_change
+from mesh.worknode.lifecycle.duplicates import RUN_ENDS
+from mesh.worknode.lookup.reading import log, register
+from mesh.worknode.state.task_state import FREE, is_status_change
 
 SUBTASKS: Final = "subtasks"
 INTERRUPTED: Final = "interrupted"

@@ -21,11 +21,11 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.inputs import joined_text, split_text
-from mesh.worknode.reading import log, register
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import node_of, node_value
-from mesh.worknode.view import Views
+from mesh.worknode.items.view import Views
+from mesh.worknode.lookup.reading import log, register
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.swarms.inputs import joined_text, split_text
+from mesh.worknode.syntax.text import node_of, node_value
 
 #: A longer text becomes a document. Inline results stay in memory, while documents are packed.
 LINE_BYTES_MAX: Final = 1_024

@@ -16,11 +16,11 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import Append, Write
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.reading import log
-from mesh.worknode.review_claims import RETURNS
-from mesh.worknode.stage import Stage
-from mesh.worknode.text import Json, from_json, iso, to_json
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
+from mesh.worknode.lifecycle.review_claims import RETURNS
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.syntax.text import Json, from_json, iso, to_json
 
 CONFLICT: Final = "conflict"
 #: Returns of each cause that use no attempt. Guesses: a task that takes its turn seldom conflicts

@@ -18,9 +18,9 @@ from mesh.features.agents.questions import (
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
-from mesh.worknode import stops
-from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.state.store import STATUS
 
 
 def is_waiting(context: Context, task: WorknodeId) -> bool:

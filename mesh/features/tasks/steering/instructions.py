@@ -31,13 +31,13 @@ from mesh.features.policy.edits import (
     is_persons_name,
 )
 from mesh.replica.replica import Replica
-from mesh.worknode.files import ADDED
-from mesh.worknode.reading import log, read_fields
-from mesh.worknode.record import Worknode
-from mesh.worknode.task_messages import task_messages
-from mesh.worknode.task_state import Step
-from mesh.worknode.text import Json, to_json
-from mesh.worknode.text_versions import MARKS, VERSION_CELLS
+from mesh.worknode.lookup.reading import log, read_fields
+from mesh.worknode.outputs.files import ADDED
+from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.state.record import Worknode
+from mesh.worknode.state.task_state import Step
+from mesh.worknode.syntax.text import Json, to_json
+from mesh.worknode.syntax.text_versions import MARKS, VERSION_CELLS
 
 #: A log in the work namespace, to which a worker adds what its run has been given.
 SEEN: Final = "_seen"

@@ -24,10 +24,10 @@ from mesh.features.tasks.steering.instructions import (
 from mesh.features.tasks.steering.trust import Trust
 from mesh.operations.args import WorkerInstructionsArgs, WorkerSeenArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
-from mesh.worknode.text import from_json
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.syntax.text import from_json
 
 
 class NewCorrection(TypedDict):

@@ -34,9 +34,9 @@ from mesh.features.tasks.steering.answers import record_answer, record_withdrawa
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode import stops
-from mesh.worknode.stage import Stage
-from mesh.worknode.steps import (
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.resumption.steps import (
     Step,
     all_steps,
     divide_steps,

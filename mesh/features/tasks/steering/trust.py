@@ -21,11 +21,11 @@ from crdt.codec import encode
 from mesh.features.agents.principals import node_of
 from mesh.features.policy.authorship import VOUCHED, Text, gate_texts, sources_of, texts_of
 from mesh.operations.context import Context
-from mesh.worknode.gates import checked_task
-from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.obstacles import SEARCH_MAX, Obstacle, WaitReason
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.view import kind_of
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
+from mesh.worknode.lifecycle.obstacles import SEARCH_MAX, Obstacle, WaitReason
+from mesh.worknode.lookup.names import ancestors_of, short_id
+from mesh.worknode.state.record import CLAIMABLE
 
 #: `--trust author:NAME` names an author in the tracker from which tasks were imported.
 _AUTHOR: Final = "author:"

@@ -26,7 +26,7 @@ from mesh.worker.git.remotes.push_rate import PushRate
 from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH, ChangeRefused, NoLander
 from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.protocols import Client
-from mesh.worknode.files import FILE_BYTES_MAX
+from mesh.worknode.outputs.files import FILE_BYTES_MAX
 
 if TYPE_CHECKING:
     from mesh.features.files.views import FileView

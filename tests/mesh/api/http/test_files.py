@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from mesh.features.tasks.steering.instructions import corrections_of
-from mesh.worknode.files import FILE_BYTES_MAX
-from mesh.worknode.text import id_bytes
+from mesh.worknode.outputs.files import FILE_BYTES_MAX
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.api.http.sites import Site, open_site
 from tests.waiting import until
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import anyio
 
 import mesh
-from mesh.api.sdk import termination
+from mesh.api.sdk.process import termination
 
 home, under, call, thread, column, style = sys.argv[1:]
 GRACE_S = 0 if "grace=0" in call else 600

@@ -10,12 +10,12 @@ import pytest
 import mesh
 from cli.output.query import report
 from mesh.api.sdk import mapping
-from mesh.features.reporting import batches
+from mesh.features.reporting.progress import batches
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.testing import Cluster
 from mesh.triggers.effects import Cause, effects
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.api.sdk.embedding import running
 from tests.mesh.api.sdk.serving import stages
 

@@ -6,7 +6,7 @@ The bodies follow the providers' API references, as those classes describe them.
 
 import pytest
 
-from mesh.api.sdk import spending
+from mesh.api.sdk.usage import spending
 from tests.mesh.api.sdk.replies import CLAUDE, chat, claude, gemini, openai_response, price
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]

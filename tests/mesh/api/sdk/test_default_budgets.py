@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from mesh.api.sdk import interruption
+from mesh.api.sdk.runs import interruption
 from mesh.features.tasks.claiming.hard_budgets import RECENT_MS
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.serving import fill, stages

@@ -9,7 +9,7 @@ from urllib.error import URLError
 import pytest
 
 import mesh
-from mesh.api.sdk.failures import source_of
+from mesh.api.sdk.raised.failures import source_of
 from mesh.runs.pacer import Source
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 import mesh
-from mesh.api.sdk.context_managers import contextmanager
+from mesh.api.sdk.process.context_managers import contextmanager
 
 pytestmark = pytest.mark.integration
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import mesh
-from mesh.api.sdk import node_waits
+from mesh.api.sdk.loops import node_waits
 from mesh.core.errors import StorageError
 from mesh.features.files.storage import DISK_RESERVE_BYTES
 from mesh.node import driver

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import mesh
-from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.process.termination import TERMINATION
 from mesh.features.runs import graces
 from mesh.storage.loop_registry import loop_registrations
 from tests.mesh.api.sdk.embedding import running

@@ -9,7 +9,7 @@ import anyio
 import pytest
 import trio.lowlevel
 
-from mesh.api.sdk.job_threads import JobThreads
+from mesh.api.sdk.process.job_threads import JobThreads
 
 on_each_loop = pytest.mark.parametrize("backend", ["asyncio", "trio"])
 

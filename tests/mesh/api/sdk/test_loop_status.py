@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from mesh import connect
-from mesh.api.sdk.loop_status import LoopStatus
+from mesh.api.sdk.loops.loop_status import LoopStatus
 from mesh.storage.registry_file import RegistryFile
 from mesh.storage.worker_status import BEAT_S, WorkerStatus, parse_status
 from tests.waiting import wait_until

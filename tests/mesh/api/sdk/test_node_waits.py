@@ -11,8 +11,9 @@ import pytest
 import trio
 
 import mesh
-from mesh.api.sdk import connection, node_waits, results
+from mesh.api.sdk import connection, results
 from mesh.api.sdk.connection import SocketSession
+from mesh.api.sdk.loops import node_waits
 from mesh.core.errors import StorageError
 from mesh.features.runs import loops, worker_queue
 from mesh.node import driver

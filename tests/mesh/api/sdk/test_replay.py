@@ -12,8 +12,8 @@ import anyio
 import pytest
 
 import mesh
-from mesh.api.sdk import step_questions, steps
-from mesh.api.sdk.queues import NodeQueue
+from mesh.api.sdk.loops.queues import NodeQueue
+from mesh.api.sdk.steps import step_questions, steps
 from tests.mesh.api.sdk.serving import stages
 from tests.mesh.api.sdk.stepping import approve, both_ways, failure, flags, serve, task
 

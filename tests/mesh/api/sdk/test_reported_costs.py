@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from mesh.api.sdk import spending
-from mesh.api.sdk.responses import UNKNOWN_TOKENS, calls_of
-from mesh.api.sdk.spending import Spending
+from mesh.api.sdk.usage import spending
+from mesh.api.sdk.usage.responses import UNKNOWN_TOKENS, calls_of
+from mesh.api.sdk.usage.spending import Spending
 from mesh.core.tariffs import Tariff
 from mesh.features.agents.prices import rates_of
 from tests.mesh.api.sdk.provider import CLAUDE, GPT, Provider

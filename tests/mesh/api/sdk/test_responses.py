@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 from genai_prices import Usage, calc_price
 
-from mesh.api.sdk import spending
-from mesh.api.sdk.responses import UNKNOWN_TOKENS, calls_of
-from mesh.api.sdk.spending import Spending
+from mesh.api.sdk.usage import spending
+from mesh.api.sdk.usage.responses import UNKNOWN_TOKENS, calls_of
+from mesh.api.sdk.usage.spending import Spending
 from tests.mesh.api.sdk.pages import BLOCKS
 from tests.mesh.api.sdk.provider import CLAUDE, GPT, provider
 from tests.mesh.api.sdk.serving import fill, stages

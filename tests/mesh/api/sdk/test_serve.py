@@ -19,12 +19,12 @@ import trio
 import mesh
 from mesh.api import calls
 from mesh.api.sdk.connection import Request, SocketSession
-from mesh.features.policy.budget_shares import workers_of
+from mesh.features.budgets.budget_shares import workers_of
 from mesh.features.runs import loops, worker_queue
 from mesh.features.runs.takers import Takers
 from mesh.features.tasks.claiming import best_claims, ready
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.api.sdk.embedding import running
 from tests.mesh.api.sdk.serving import fill, served, stages
 from tests.waiting import until, wait_until

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 import mesh
-from mesh.api.sdk.step_waits import Waits
+from mesh.api.sdk.steps.step_waits import Waits
 from mesh.features.runs import messages
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.waiting_tasks import flags, run_ready, why

@@ -7,7 +7,7 @@ import warnings
 import pytest
 from opentelemetry import baggage, context, trace
 
-from mesh.api.sdk import spans as sdk_spans
+from mesh.api.sdk.runs import spans as sdk_spans
 from tests.mesh.api.sdk.stepping import serve
 from tests.mesh.api.sdk.tracing import spans  # noqa: F401 - a fixture
 

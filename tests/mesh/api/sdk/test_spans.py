@@ -13,7 +13,7 @@ from opentelemetry import baggage, context, trace
 from opentelemetry.trace import SpanKind, StatusCode
 
 import mesh
-from mesh.api.sdk import spans as sdk_spans
+from mesh.api.sdk.runs import spans as sdk_spans
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.stepping import serve
 from tests.mesh.api.sdk.tracing import spans  # noqa: F401 - a fixture

@@ -14,8 +14,8 @@ import attrs
 import pytest
 
 import mesh
-from mesh.api.sdk import failures
-from mesh.api.sdk.step_errors import described, is_rebuilt, rebuilt
+from mesh.api.sdk.raised import failures
+from mesh.api.sdk.raised.step_errors import described, is_rebuilt, rebuilt
 from mesh.core.json_values import VALUE_BYTES_MAX, checked_input
 
 

@@ -4,10 +4,10 @@ import pytest
 
 import mesh
 from mesh.api.sdk.connection import Request
-from mesh.api.sdk.run import Run
+from mesh.api.sdk.runs.run import Run
 from mesh.features.runs import steps, worker_queue
 from mesh.testing import Cluster
-from mesh.worknode.steps import continued_line
+from mesh.worknode.resumption.steps import continued_line
 
 pytestmark = pytest.mark.integration
 STEPS = 40

@@ -8,7 +8,7 @@ import httpx
 import pytest
 import requests
 
-from mesh.api.sdk.step_errors import described, rebuilt
+from mesh.api.sdk.raised.step_errors import described, rebuilt
 
 URL = "https://ana:hunter2@shop.example:8443/orders/hunter2?key=hunter2"
 

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 import mesh
-from mesh.api.sdk import steps
+from mesh.api.sdk.steps import steps
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.serving import stages
 from tests.mesh.api.sdk.stepping import PLAN, Pair, Plan, serve

@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 import pytest
 
 import mesh
-from mesh.api.sdk import run as runs
-from mesh.api.sdk.signal_actions import Action
-from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.process.signal_actions import Action
+from mesh.api.sdk.process.termination import TERMINATION
+from mesh.api.sdk.runs import run as runs
 from mesh.core.limits import SIGNAL_ECHO_S
 from tests.mesh.api.sdk.serving import fill, stages
 from tests.waiting import WAIT_S_MAX, until, wait_until
@@ -129,7 +129,7 @@ def started(text, *arguments):
 
 WORKER = """
 import os, signal, subprocess, sys, threading, time, mesh
-from mesh.api.sdk import termination
+from mesh.api.sdk.process import termination
 home, under, case = sys.argv[1:]
 def handler(task):
     if case == "program":
@@ -171,7 +171,7 @@ def test_an_echo_cuts_neither_the_grace_nor_the_clean_up(node_home, m, jobs):
 
 BY_DEFAULT = """
 import sys, time, mesh
-from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.process.termination import TERMINATION
 home, under, case = sys.argv[1:]
 def until_quiet():
     print("ready", flush=True)

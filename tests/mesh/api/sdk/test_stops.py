@@ -15,7 +15,7 @@ import anyio.lowlevel
 import pytest
 
 import mesh
-from mesh.api.sdk import interruption, serving
+from mesh.api.sdk.runs import interruption, serving
 from mesh.features.runs import loops
 from tests.mesh.api.sdk.serving import MESH, fill, stages
 from tests.waiting import until, wait_until

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from mesh.api.sdk.errors import Fail
-from mesh.api.sdk.step_errors import described, rebuilt
+from mesh.api.sdk.raised.step_errors import described, rebuilt
 from mesh.integrations.objects import restored, stored
 
 SCRIPT = """

@@ -13,7 +13,7 @@ import pytest
 import mesh
 from mesh.swarm.offers import Offers
 from mesh.testing import Cluster
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.api.sdk.embedding import running
 from tests.mesh.api.sdk.serving import MESH, note
 from tests.waiting import wait_until

@@ -3,7 +3,7 @@
 import pytest
 
 from cli.output.steps import step_lines
-from mesh.features.reporting import step_views
+from mesh.features.reporting.progress import step_views
 
 pytestmark = pytest.mark.integration
 

@@ -6,8 +6,8 @@ import typing
 import pydantic
 import pytest
 
-from mesh.api.sdk import spending
-from mesh.api.sdk.spending import Spending
+from mesh.api.sdk.usage import spending
+from mesh.api.sdk.usage.spending import Spending
 from mesh.core.tariffs import Tariff
 from mesh.features.agents.prices import UNKNOWN_RATES, rates_of
 from tests.mesh.api.sdk.replies import chat, claude, gemini, price
@@ -209,7 +209,7 @@ def test_each_count_that_the_clients_declare_is_known():
     from openai.types import CompletionUsage
     from openai.types.responses import ResponseUsage
 
-    from mesh.api.sdk.responses import calls_of
+    from mesh.api.sdk.usage.responses import calls_of
 
     unread = []
     for kind in (Usage, BetaUsage, Geminis, CompletionUsage, ResponseUsage):

@@ -12,15 +12,16 @@ from typing import Any
 from attrs import define, evolve, field, frozen
 
 from mesh.features.agents.questions import threads_of
-from mesh.features.policy.budget_registers import settings_of
+from mesh.features.budgets.budget_registers import settings_of
 from mesh.features.policy.starts import rate_of
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode import stops, tenants
-from mesh.worknode.gates import gates_over, lineage
-from mesh.worknode.hosts import MAJORITY, hosts_named_by
-from mesh.worknode.inputs import input_of
-from mesh.worknode.steps import all_steps
-from mesh.worknode.text import id_bytes
+from mesh.worknode.decisions import stops
+from mesh.worknode.lifecycle.gates import gates_over, lineage
+from mesh.worknode.resumption.steps import all_steps
+from mesh.worknode.swarms import tenants
+from mesh.worknode.swarms.hosts import MAJORITY, hosts_named_by
+from mesh.worknode.swarms.inputs import input_of
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.api.generated_calls import GATE, PROGRAM
 from tests.mesh.features.members import Member
 

@@ -11,7 +11,7 @@ from mesh.core.writes import Increment, SetRegister
 from mesh.node.clock import wall_ms
 from mesh.node.setup import read_ticket
 from mesh.replica.write.genesis import member_grant
-from mesh.worknode.reading import read_fields
+from mesh.worknode.lookup.reading import read_fields
 
 
 async def _body_of(node, write):

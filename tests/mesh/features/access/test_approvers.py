@@ -12,7 +12,7 @@ from mesh.core.workers import job_session
 from mesh.features.agents.questions import threads_of
 from mesh.features.imports.items import Item, pack
 from mesh.features.tasks.steering.step_questions import about_to_resume, close_overdue
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.access.confirming import ask, asking, outcome
 from tests.mesh.features.access.effects import LIST, QUESTION, new_scene
 from tests.mesh.features.members import mesh_of

@@ -111,7 +111,7 @@ async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
 
 
 def _hex(node: str) -> str:
-    from mesh.worknode.text import id_bytes
+    from mesh.worknode.syntax.text import id_bytes
 
     return id_bytes(node).hex()
 

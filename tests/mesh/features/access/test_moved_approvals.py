@@ -9,7 +9,7 @@ from cli.output import automation, steps
 from mesh.core.errors import Denied
 from mesh.core.inputs import USER
 from mesh.features.agents.questions import ASKED_AGAIN, answer_write, approval_write, threads_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.access.confirming import ask
 from tests.mesh.features.access.effects import QUESTION
 from tests.mesh.features.members import Member, Members, mesh_of

@@ -6,7 +6,7 @@ from mesh.engine import peer_exchange
 from mesh.features.runs.claim_reaper import archive_ended_agents
 from mesh.node.clock import wall_ms
 from mesh.replica.authority import cutting
-from mesh.worknode.text import iso
+from mesh.worknode.syntax.text import iso
 from tests.mesh.features.access.runners import admit_runners, bodies, runner_entries, runs, take_in
 from tests.mesh.features.files.helpers import advance
 from tests.mesh.features.members import mesh_of

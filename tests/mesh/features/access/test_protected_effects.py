@@ -22,8 +22,8 @@ from mesh.operations.arguments import check
 from mesh.operations.attempt_scope import attempt_token
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
-from mesh.worknode.roles import BUILT_IN_ROLES
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.roles import BUILT_IN_ROLES
 from tests import manual
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET
 from tests.mesh.features.access.effect_calls import NOT_TRIED, calls_at, tried_operations

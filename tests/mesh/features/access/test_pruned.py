@@ -18,7 +18,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.setup import init_mesh, prepare_join
 from mesh.replica.pruning import safeguards
-from mesh.worknode.text import id_text
+from mesh.worknode.syntax.text import id_text
 from tests.mesh.features.access.admissions import agree, drop_a_runner, runner
 from tests.mesh.features.access.exports import verifier
 from tests.mesh.features.members import LOOPBACK, Members, mesh_of

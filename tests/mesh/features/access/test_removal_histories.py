@@ -16,7 +16,7 @@ from attrs import define, field
 
 from mesh.core.errors import Denied, Precondition
 from mesh.core.inputs import USER
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.access.recoverable import (
     has_access,
     names,

@@ -8,7 +8,7 @@ import pytest
 
 from capability import permissions
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.worknode.roles import BUILT_IN_ROLES, Role
+from mesh.worknode.system.roles import BUILT_IN_ROLES, Role
 from tests.mesh.features.members import Member, mesh_of
 
 HOUR_MS = 3_600_000

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict, Denied
-from mesh.worknode.mailbox import messages_of
-from mesh.worknode.text import id_bytes
+from mesh.worknode.resumption.mailbox import messages_of
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.full

@@ -11,7 +11,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.runs import due_schedules
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.tasks.claiming.eligibility import TaskFilter
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import DAY_S, HOUR_S
 from tests.mesh.features.automation.scheduled import clock, inputs, state
 from tests.mesh.features.members import mesh_of

@@ -11,8 +11,8 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.testing import Cluster
-from mesh.worknode.overlaps import CREATED_BY
-from mesh.worknode.text import id_bytes, node_value
+from mesh.worknode.items.overlaps import CREATED_BY
+from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock, digest, state
 from tests.mesh.features.members import mesh_of

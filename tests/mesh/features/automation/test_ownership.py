@@ -16,7 +16,7 @@ from mesh.features.automation import runner
 from mesh.features.automation.runner import Runner
 from mesh.triggers.trigger import APPROVED
 from mesh.triggers.triggers import CHAINED_PER_MINUTE_MAX
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of
 

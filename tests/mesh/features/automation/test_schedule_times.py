@@ -9,7 +9,7 @@ from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.triggers.trigger import CHANGED_AT, read_trigger
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock, digest, inputs, state
 from tests.mesh.features.members import mesh_of

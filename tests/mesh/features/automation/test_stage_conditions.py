@@ -7,7 +7,7 @@ import pytest
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock
 from tests.mesh.features.members import mesh_of

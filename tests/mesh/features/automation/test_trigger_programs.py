@@ -13,7 +13,7 @@ from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.features.processes.service import supervise, supervisor_of
-from mesh.worknode.text import from_json, id_bytes
+from mesh.worknode.syntax.text import from_json, id_bytes
 from tests.mesh.features.automation.running import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until

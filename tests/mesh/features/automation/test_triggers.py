@@ -13,7 +13,7 @@ from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.writes import SetRegister
 from mesh.features.automation import runner as controlling
 from mesh.features.automation.runner import Runner
-from mesh.worknode.text import from_json, id_bytes
+from mesh.worknode.syntax.text import from_json, id_bytes
 from tests.mesh.features.automation.running import (
     DAY_S,
     HOUR_S,

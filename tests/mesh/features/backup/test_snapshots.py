@@ -11,8 +11,8 @@ from mesh.core.inputs import LOCAL
 from mesh.core.writes import SetRegister
 from mesh.features.backup import snapshots
 from mesh.node.node import open_node
-from mesh.worknode.reading import register
-from mesh.worknode.store import PROGRESS
+from mesh.worknode.lookup.reading import register
+from mesh.worknode.state.store import PROGRESS
 from tests.mesh.node.nodes import create, founded
 
 

@@ -13,7 +13,7 @@ from mesh.features.events.watch import concerns
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.worknode.text import TRASH_NAME
+from mesh.worknode.syntax.text import TRASH_NAME
 from tests.mesh.node.nodes import LOOPBACK, founded
 from tests.mesh.replica.raw_writer import create, put
 from tests.mesh.replica.scenario import Scenario

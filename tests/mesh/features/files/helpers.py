@@ -17,7 +17,7 @@ from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.storage.attempt_logs import LogWriter, log_path
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member
 
 #: For fetches that must succeed, however slow the machine is.

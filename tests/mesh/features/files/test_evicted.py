@@ -8,7 +8,7 @@ from mesh.features.files import replication
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
 from mesh.features.tasks.finishing import reconciler
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.files.helpers import (
     advance,
     attach,

@@ -11,7 +11,7 @@ from mesh.features.files import replication
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
-from mesh.worknode import files
+from mesh.worknode.outputs import files
 from tests.mesh.features.files.helpers import (
     WAIT_S,
     advance,

@@ -15,7 +15,7 @@ from mesh.core.file_names import NAME_BYTES_MAX, safe_file_name
 from mesh.features.files.storage import FileStorage
 from mesh.node.clock import wall_ms
 from mesh.node.restore import restore_home
-from mesh.worknode.files import FILE_BYTES_MAX
+from mesh.worknode.outputs.files import FILE_BYTES_MAX
 from tests.mesh.features.files.helpers import advance, attach, read
 from tests.mesh.features.members import mesh_of
 

@@ -12,7 +12,7 @@ from mesh.core.errors import NotFound, Unavailable
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.node.file_subjects import LogState, content_of, log_subject, parse_log_state
 from mesh.storage.attempt_logs import log_path
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 from tests.mesh.features.files.helpers import start_attempt
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until

@@ -23,8 +23,8 @@ from mesh.storage.blobs import BlobStore
 from mesh.testing import Cluster
 from mesh.transfer import placement
 from mesh.transfer.messages import CHUNK_BYTES
-from mesh.worknode.files import COPIES
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.outputs.files import COPIES
 from tests.mesh.features.files.helpers import (
     WAIT_S,
     advance,

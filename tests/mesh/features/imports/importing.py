@@ -14,7 +14,7 @@ from mesh.features.imports.lists import read_list
 from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.node.node import open_node
 from mesh.operations.context import Context
-from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.items.kinds import KindRegistry
 from tests.mesh.features.members import Member
 from tests.mesh.node.nodes import founded
 from tests.mesh.replica.world import Node

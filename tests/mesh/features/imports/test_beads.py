@@ -8,8 +8,8 @@ import pytest
 
 from mesh.features.imports import records
 from mesh.features.imports.hierarchy import DEPTH_MAX
-from mesh.worknode.text import id_text
-from mesh.worknode.view import Views, walk
+from mesh.worknode.items.view import Views, walk
+from mesh.worknode.syntax.text import id_text
 from tests import outside_data
 from tests.mesh.features.tracker import (
     a_node,

@@ -15,7 +15,7 @@ from mesh.features.imports.plan import plan_import
 from mesh.features.imports.records import read_lines
 from mesh.features.imports.sample import sample_tracker
 from mesh.features.imports.source_digests import DIGESTS_FIELD, SourceDigests, stored_digests
-from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.items.kinds import KindRegistry
 from tests.mesh.features.tracker import (
     a_node,
     child,

@@ -13,7 +13,7 @@ import pytest
 
 from mesh.core.errors import UsageError
 from mesh.features.imports.claude_flow import StoreContents, read_all
-from mesh.worknode.view import Views
+from mesh.worknode.items.view import Views
 from tests import outside_data
 from tests.mesh.features.imports.importing import import_items
 from tests.mesh.features.tracker import a_node, import_counts

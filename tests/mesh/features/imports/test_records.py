@@ -14,8 +14,8 @@ from mesh.features.imports.documents import LINE_BYTES_MAX
 from mesh.features.imports.plan import plan_import
 from mesh.features.imports.records import read_lines
 from mesh.features.imports.sample import sample_tracker
-from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.text import to_json
+from mesh.worknode.items.kinds import KindRegistry
+from mesh.worknode.syntax.text import to_json
 from tests.mesh.features.tracker import (
     a_node,
     issue,

@@ -14,7 +14,7 @@ from tests.mesh.features.members import mesh_of
 
 @pytest.fixture(autouse=True)
 def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesh.worknode.finished_tasks.PAGE_TASKS", 1)
+    monkeypatch.setattr("mesh.worknode.state.finished_tasks.PAGE_TASKS", 1)
 
 
 async def test_trigger_catches_up_on_an_evicted_task(

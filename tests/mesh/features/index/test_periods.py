@@ -8,13 +8,13 @@ import pytest
 import trio
 from attrs import evolve
 
+from mesh.features.budgets.spending import spending_on
 from mesh.features.index import service
 from mesh.features.index.items import ItemReader
-from mesh.features.policy.spending import spending_on
 from mesh.features.runs.metering import keep_metering
 from mesh.node import clock
 from mesh.operations import provisional
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.inspecting import check_index
 from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import Member, mesh_of

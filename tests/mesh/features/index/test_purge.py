@@ -11,10 +11,10 @@ from threading import Event
 import pytest
 import trio
 
+from mesh.features.budgets.spending import spending_on
 from mesh.features.index import purge, service
-from mesh.features.policy.spending import spending_on
 from mesh.storage.index_file import NAME
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.inspecting import SECRET, check_index, contents, files_with, titles
 from tests.mesh.features.index.workload import (
     background_pass,

@@ -13,16 +13,16 @@ import pytest
 from capability.ids import WorknodeId
 from mesh.core.errors import MeshError
 from mesh.features.agents.usage import counted_runs, total_usage
+from mesh.features.budgets.spending import spending_on
 from mesh.features.index import subtrees
 from mesh.features.index.items import searchable_texts
-from mesh.features.policy.spending import spending_on
 from mesh.operations.token_scope import is_within
-from mesh.worknode import resolve as resolution
-from mesh.worknode.fuzzy_match import searchable, unaccented
-from mesh.worknode.reading import read_fields
-from mesh.worknode.task_state import ENDED
-from mesh.worknode.text import id_bytes, id_text
-from mesh.worknode.view import walk
+from mesh.worknode.items import resolve as resolution
+from mesh.worknode.items.view import walk
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.task_state import ENDED
+from mesh.worknode.syntax.fuzzy_match import searchable, unaccented
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.features.index.workload import LABELS, WORDS, disable_backoff, evict, phrase, work
 from tests.mesh.features.members import Member, mesh_of
 
@@ -142,7 +142,7 @@ async def test_queries_match_a_scan_of_the_store(
 ) -> None:
     monkeypatch.setattr(subtrees, "PAGE_ROWS", 7)
     monkeypatch.setattr("mesh.features.monitoring.stats.ps", AsyncMock(return_value=[]))
-    monkeypatch.setattr("mesh.worknode.finished_tasks.PAGE_TASKS", 1)
+    monkeypatch.setattr("mesh.worknode.state.finished_tasks.PAGE_TASKS", 1)
     disable_backoff(monkeypatch)
     random = Random(seed)
     async with mesh_of(tmp_path) as mesh:

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.api import settings
 from mesh.features.index import subtrees
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import prune

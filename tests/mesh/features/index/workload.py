@@ -37,7 +37,7 @@ def phrase(random: Random) -> str:
 
 def disable_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the stage of a task that `work` has failed from changing between two queries."""
-    monkeypatch.setattr("mesh.worknode.task.RETRY_MS_MAX", 0)
+    monkeypatch.setattr("mesh.worknode.backlog.task.RETRY_MS_MAX", 0)
 
 
 async def work(member: Member, random: Random, items: list[str], steps: int) -> None:

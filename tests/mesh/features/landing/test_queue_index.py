@@ -16,9 +16,9 @@ from mesh.features.landing import queue_watch, records, waits
 from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.waits import lander_claim
 from mesh.features.tasks.claiming import stacking
-from mesh.worknode.stage import Stage
-from mesh.worknode.stops import LANDING
-from mesh.worknode.text import id_text
+from mesh.worknode.decisions.stops import LANDING
+from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.syntax.text import id_text
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import (
     BASE,

@@ -9,8 +9,8 @@ import pytest
 
 from mesh.core.errors import Conflict
 from mesh.worker.landing.protection import hold_for_review
-from mesh.worknode.cancellation import overridden_decisions
-from mesh.worknode.text import id_bytes
+from mesh.worknode.lifecycle.cancellation import overridden_decisions
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.worker.git.projects import Client, Nodes, running_nodes
 
 pytestmark = [pytest.mark.quick, pytest.mark.integration]

@@ -10,7 +10,7 @@ from capability.ops import NS_PLAIN, NS_PLAN
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
 from mesh.features.landing.role import Role
-from mesh.worknode.text import from_json
+from mesh.worknode.syntax.text import from_json
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.integration

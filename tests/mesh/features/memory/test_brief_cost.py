@@ -3,7 +3,7 @@
 from mesh.features.index.service import index_of
 from mesh.features.memory import alerts
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 

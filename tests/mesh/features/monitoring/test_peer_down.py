@@ -18,8 +18,8 @@ from mesh.gossip.targets import PeerView
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
-from mesh.worknode.reading import read_fields
-from mesh.worknode.store import STATUS
+from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.state.store import STATUS
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.nodes import LOOPBACK, founded, ticket_from
 from tests.waiting import until

@@ -9,8 +9,8 @@ import pytest
 from attrs import evolve
 
 from mesh.core.errors import Denied, MeshError, Precondition, UsageError
+from mesh.features.budgets.spending import _Ledger
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.policy.spending import _Ledger
 from mesh.node.node import Node
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.policy.spending import run

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 import trio
 
-from mesh.api.sdk.spending import Spending, free_models
+from mesh.api.sdk.usage.spending import Spending, free_models
 from mesh.features.monitoring.notices import _usage as notice_of
 from tests.mesh.features.policy.spending import budget, mesh, running
 

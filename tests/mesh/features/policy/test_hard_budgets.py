@@ -9,7 +9,7 @@ import trio
 
 from mesh.api.socket.client import NodeError
 from mesh.features.agents.prices import UNKNOWN_RATES
-from mesh.features.policy.budget_shares import BudgetShares
+from mesh.features.budgets.budget_shares import BudgetShares
 from mesh.features.runs import claim_status, loops, run_stops
 from mesh.features.runs.running_tasks import RUNNING_S
 from mesh.features.tasks.outcomes.reruns import INTERRUPTED, RERUNS_MAX

@@ -9,7 +9,7 @@ import pytest
 from mesh.core.errors import Denied, PlanViolation
 from mesh.core.sessions import Process
 from mesh.core.workers import UNKNOWN_OUTCOME, is_job_session, job_session
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 #: More than a clean stop needs in order to write a snapshot.

@@ -8,7 +8,7 @@ from attrs import evolve
 
 from mesh.features.pruning import keeper_file, service
 from mesh.node.clock import wall_ms
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 

@@ -13,7 +13,7 @@ from mesh.core.writes import ClaimTask, FinishTask
 from mesh.features.imports.items import Item, pack, title_key
 from mesh.triggers.control import View
 from mesh.triggers.triggers import SETTLE_MS, Triggers
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.api.bridging import bridge_setup
 from tests.mesh.api.sdk.serving import served
 from tests.mesh.features.members import mesh_of

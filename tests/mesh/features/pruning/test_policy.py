@@ -8,8 +8,8 @@ from mesh.core.errors import Precondition
 from mesh.features.agents.registry import agent_writes, profile_field, profile_writes
 from mesh.features.pruning import keeper, service
 from mesh.node.clock import wall_ms
-from mesh.worknode.node_profile import profile_id
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.node_profile import profile_id
 from tests.mesh.features.access.admissions import admit, reusable
 from tests.mesh.features.pruning.finished_work import finish, finished, kept, mesh, moment, prune
 from tests.mesh.node.pruned import agree

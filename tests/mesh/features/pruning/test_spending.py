@@ -10,10 +10,10 @@ from capability.data_body import build_data, encode_data
 from capability.ops import OP_CLAIM, Claim, Op
 from crdt.codec import encode
 from mesh.core.inputs import Confirm
-from mesh.features.policy import pruned_spending
-from mesh.features.policy.pruned_spending import NOTE, Amounts, Charge, read_note, spending_notes
+from mesh.features.budgets import pruned_spending
+from mesh.features.budgets.pruned_spending import NOTE, Amounts, Charge, read_note, spending_notes
 from mesh.replica.pruning.choice import Floors
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.policy.spending import run
 from tests.mesh.features.pruning.apart import away, back, prune

@@ -7,11 +7,11 @@ import pytest
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import run_check
 from mesh.features.pruning.readiness import require_ready
-from mesh.features.reporting import unknown_calls
+from mesh.features.reporting.waiting import unknown_calls
 from mesh.operations.timeslice import READ_BATCH
-from mesh.worknode import statehash
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.text import id_text
+from mesh.worknode.state import statehash
+from mesh.worknode.syntax.text import id_text
 from tests.mesh.features.pruning.finished_work import finished, mesh, prune
 from tests.mesh.node.pruned import check_backlog
 

@@ -13,8 +13,8 @@ from mesh.core.writes import AddToSet, Append, ClaimTask, Create
 from mesh.features.cluster.handover import hand_over
 from mesh.features.pruning.plan import plan
 from mesh.features.tasks.finishing.reconciler import reconcile
-from mesh.worknode.record import STUB
-from mesh.worknode.text import id_bytes, node_value
+from mesh.worknode.state.record import STUB
+from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.pruning.apart import away, back, finished, prune
 from tests.mesh.node.pruned import agree, running

@@ -17,10 +17,10 @@ from mesh.features.index.service import current_index
 from mesh.features.index.usage_sums import usage_below
 from mesh.features.landing import last_landing
 from mesh.features.query import durations, listing, reports, sql
-from mesh.features.reporting.plain_tasks import PlainTasks, read_plain
+from mesh.features.reporting.finished.plain_tasks import PlainTasks, read_plain
 from mesh.features.tree import task_history
 from mesh.operations import timeslice
-from mesh.worknode.view import walk
+from mesh.worknode.items.view import walk
 from tests.mesh.features.index.workload import disable_backoff, routine_work, work
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import REPOSITORY, delivered, land, merge_of
@@ -129,8 +129,8 @@ async def test_a_read_does_not_follow_the_finished_tasks(anna, monkeypatch, oper
     monkeypatch.setattr(subtrees, "PAGE_ROWS", 32)
     monkeypatch.setattr(reports, "SHORT_MAX", 2)
     for name in "READ_MAX", "REMARKS_MAX", "LISTED_MAX":
-        monkeypatch.setattr(f"mesh.features.reporting.account.{name}", 2)
-    monkeypatch.setattr("mesh.features.reporting.incidents.LOOKED_AT_MAX", 2)
+        monkeypatch.setattr(f"mesh.features.reporting.finished.account.{name}", 2)
+    monkeypatch.setattr("mesh.features.reporting.finished.incidents.LOOKED_AT_MAX", 2)
     shop = await anna.new("Shop", kind="project")
     await anna.new("Last", kind="project")
     await finish(anna, 64, under=shop)

@@ -16,7 +16,7 @@ from mesh.features.access.history import _skipped
 from mesh.node.node import Node, open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.worknode.store import Origin, Store
+from mesh.worknode.state.store import Origin, Store
 from tests.mesh.node.disks import FailingDisk
 from tests.mesh.node.nodes import LOOPBACK, founded
 

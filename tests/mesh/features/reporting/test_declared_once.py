@@ -11,10 +11,12 @@ from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.waits import new_wait
 from mesh.features.monitoring import checks, handlers
 from mesh.features.monitoring.alerts import Problem
-from mesh.features.reporting import causes, incidents, warnings
-from mesh.features.reporting.incident_kinds import INCIDENTS, Incident
-from mesh.features.reporting.mesh_problems import MESH_PROBLEMS, CheckName, MeshProblem
-from mesh.features.reporting.waits import Found
+from mesh.features.reporting import causes
+from mesh.features.reporting.finished import incidents
+from mesh.features.reporting.finished.incident_kinds import INCIDENTS, Incident
+from mesh.features.reporting.problems import warnings
+from mesh.features.reporting.problems.mesh_problems import MESH_PROBLEMS, CheckName, MeshProblem
+from mesh.features.reporting.waiting.waits import Found
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import problems
 

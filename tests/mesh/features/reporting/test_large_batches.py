@@ -10,11 +10,13 @@ from cli.output import query
 from mesh.features.index import subtrees, tallies
 from mesh.features.index.tables import Facts
 from mesh.features.query import period_summary, reports
-from mesh.features.reporting import account, batches, causes, incidents
+from mesh.features.reporting import causes
+from mesh.features.reporting.finished import account, incidents
+from mesh.features.reporting.progress import batches
 from mesh.features.tasks.batches import batches as task_batches
-from mesh.worknode import families
-from mesh.worknode.store import Store
-from mesh.worknode.text import iso
+from mesh.worknode.state import families
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.text import iso
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import delivered, land
 from tests.waiting import until
@@ -107,7 +109,7 @@ async def test_a_batch_hides_no_incident(anna, monkeypatch):
 
 async def test_a_list_that_is_cut_says_so(anna, short_lists, monkeypatch):
     monkeypatch.setattr(batches, "BATCHES_MAX", 1)
-    monkeypatch.setattr("mesh.features.reporting.failure_groups._CAUSES_MAX", 1)
+    monkeypatch.setattr("mesh.features.reporting.progress.failure_groups._CAUSES_MAX", 1)
     for number in range(LIMIT + 1):
         await end(anna, await anna.new(f"Task {number}"))
     await run_batch(anna, 1, key="first")

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from cli.output import query
 from mesh.core.report_texts import model_outcomes
-from mesh.features.reporting.remarks import ASSUMED, NOTED, gist, statements
+from mesh.features.reporting.finished.remarks import ASSUMED, NOTED, gist, statements
 from tests.mesh.features.members import mesh_of
 
 

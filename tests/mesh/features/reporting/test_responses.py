@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.features.agents.questions import answer_write, open_threads
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 

@@ -10,7 +10,7 @@ from cli.output.tree import show
 from mesh.core.writes import ClaimTask
 from mesh.node.node import open_node
 from mesh.operations.context import Context
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import accept, as_lander, deliver, delivered
 

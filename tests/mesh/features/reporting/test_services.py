@@ -9,7 +9,8 @@ from mesh.core.inputs import Now
 from mesh.features.monitoring import senders
 from mesh.features.monitoring.alerts import Alerts
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.reporting import batches, unserved_swarms
+from mesh.features.reporting.problems import unserved_swarms
+from mesh.features.reporting.progress import batches
 from mesh.features.runs import takers
 from mesh.storage.worker_status import RunningStep
 from tests.mesh.features.members import mesh_of

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cli.output import tasks
-from mesh.worknode.text import parse_nanoseconds
+from mesh.worknode.syntax.text import parse_nanoseconds
 from tests.mesh.features.policy.spending import mesh, running  # noqa: F401 - a fixture
 
 

@@ -14,7 +14,7 @@ from cli.output import monitoring
 from mesh.core.workers import job_session
 from mesh.features.files import reach
 from mesh.features.monitoring import channels
-from mesh.features.reporting import setup_needed
+from mesh.features.reporting.problems import setup_needed
 from mesh.features.runs import claim_reaper, paused_workers, takers
 from mesh.observe.processes import identity
 from mesh.storage.loop_registry import LoopRegistration, Trouble

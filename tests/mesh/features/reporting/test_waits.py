@@ -102,7 +102,7 @@ async def test_a_lander_that_keeps_a_delivery_for_hours_needs_a_person(
         task = await delivered(mesh.anna, "task")
         await as_lander(mesh.anna, "claim", task)
         assert await mesh.anna.do("causes") == []
-        monkeypatch.setattr("mesh.features.reporting.waits.STALLED_MS", -1_000)
+        monkeypatch.setattr("mesh.features.reporting.waiting.waits.STALLED_MS", -1_000)
         await assert_said(mesh.anna, task, "lander at anna has been landing it", "restart it")
 
 

@@ -10,7 +10,7 @@ from mesh.core.sessions import Process
 from mesh.core.workers import job_session
 from mesh.features.query.work_totals import percent
 from mesh.features.tasks.claiming.stacking import Layer, layer_write
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import (
     BASE,

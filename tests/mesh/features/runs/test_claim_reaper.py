@@ -17,8 +17,8 @@ from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity, inspect_process
 from mesh.storage import spool
 from mesh.storage.worker_registry import Registration, registrations
-from mesh.worknode.record_cache import RecordCache
-from mesh.worknode.text import id_bytes
+from mesh.worknode.state.record_cache import RecordCache
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.single_node import single_node
 from tests.waiting import until

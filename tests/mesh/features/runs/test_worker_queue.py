@@ -21,7 +21,7 @@ from mesh.features.tasks.claiming.eligibility import TaskFilter
 from mesh.features.tasks.claiming.ready import offered
 from mesh.node.node import open_node
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 from tests.work import counted as counted_calls

@@ -15,8 +15,8 @@ from mesh.node.output_server import OutputServer, RunKey, parse_poll, poll_subje
 from mesh.storage import attempt_logs
 from mesh.storage.redacted_files import erase_from_output
 from mesh.storage.run_output import OutputWriter, output_path
-from mesh.worknode.erasure import Eraser
-from mesh.worknode.text import id_text
+from mesh.worknode.items.erasure import Eraser
+from mesh.worknode.syntax.text import id_text
 
 TASK = bytes(range(16))
 NODE = bytes(32)

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict, Precondition
-from mesh.worknode.kinds import TASK_STATUSES
-from mesh.worknode.stage import Stage
+from mesh.worknode.items.kinds import TASK_STATUSES
+from mesh.worknode.lifecycle.stage import Stage
 from tests.mesh.features.single_node import SingleNode, single_node
 
 PAGE = (Path(__file__).parents[4] / "docs/reference/tasks/tasks.md").read_text()

@@ -12,7 +12,7 @@ import pytest
 from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
 from mesh.core.writes import AddToSet
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.text import id_bytes, node_value
+from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.mesh.features.single_node import SingleNode, single_node
 
 pytestmark = pytest.mark.full

@@ -15,7 +15,7 @@ from mesh.core.errors import MeshError
 from mesh.core.writes import ClaimTask, FinishTask
 from mesh.replica.enforcement import Enforcement
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.tiers import tiered
 

@@ -7,7 +7,7 @@ import pytest
 from attrs import evolve
 
 from mesh.core.errors import Denied, NotFound, UsageError
-from mesh.worknode.redaction import replace_secrets
+from mesh.worknode.syntax.redaction import replace_secrets
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.integration

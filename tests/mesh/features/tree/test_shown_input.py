@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cli.output.tree import show
-from mesh.worknode.inputs import PREVIEW_CHARACTERS_MAX
+from mesh.worknode.swarms.inputs import PREVIEW_CHARACTERS_MAX
 from tests.mesh.features.members import mesh_of
 
 

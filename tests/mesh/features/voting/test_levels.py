@@ -18,9 +18,9 @@ from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, Usage
 from mesh.core.inputs import Stands
 from mesh.core.writes import AddToSet, SetMulti, SetRegister
 from mesh.features.voting import field_writes
-from mesh.worknode.contention import TALLY_PREFIX, Tally
-from mesh.worknode.levels import DECISIONS, level_of, stored_decisions
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.contention import TALLY_PREFIX, Tally
+from mesh.worknode.system.levels import DECISIONS, level_of, stored_decisions
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.voters import three_voters
 

@@ -12,7 +12,7 @@ import trio.testing
 from mesh.core.errors import Conflict, Precondition, Unavailable
 from mesh.core.inputs import Decide, Input, PassOn
 from mesh.node.node import Node
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.voters import claimed
 

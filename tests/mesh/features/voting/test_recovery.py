@@ -18,7 +18,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.storage import Home
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of
 from tests.mesh.features.voting.voters import claimed, three_voters
 from tests.waiting import until

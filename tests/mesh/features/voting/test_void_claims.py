@@ -7,8 +7,8 @@ from mesh.core.errors import Conflict, Denied
 from mesh.core.inputs import Decide
 from mesh.core.workers import UNKNOWN_OUTCOME
 from mesh.core.writes import SetRegister
-from mesh.worknode.text import id_bytes
-from mesh.worknode.voters import VOID_HOLDER
+from mesh.worknode.syntax.text import id_bytes
+from mesh.worknode.system.voters import VOID_HOLDER
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.voting.voters import claimed
 

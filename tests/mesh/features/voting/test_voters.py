@@ -13,8 +13,8 @@ from capability.permit import Permit, Voters, statement
 from mesh.core.errors import MeshError, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.writes import AddToSet, ClaimTask, SetRegister
 from mesh.features.voting.voters import CONFLICTS_MIN
-from mesh.worknode.record import PERMITS, VOTERS
-from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.state.record import PERMITS, VOTERS
+from mesh.worknode.syntax.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.voters import claimed, three_voters
 

@@ -15,7 +15,7 @@ from capability.ops import Op, Payload, WireDot
 from mesh.core.writes import SetRegister
 from mesh.replica.repair.reissue import already_reissued
 from mesh.replica.repair.rekeyed_rows import SealedRowFilter
-from mesh.worknode.duplicates import duplication
+from mesh.worknode.lifecycle.duplicates import duplication
 from tests.mesh.replica.raw_writer import add, create, put
 from tests.mesh.replica.repair.recovering import RecoveringHome
 from tests.mesh.replica.repair.rekeyed import RekeyedNode, operations_of

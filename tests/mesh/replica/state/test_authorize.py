@@ -24,7 +24,7 @@ from capability.permissions import (
 )
 from capability.verdict import Verdict
 from mesh.replica.state.authorize import Authorization, authorize_op
-from mesh.worknode.store import Origins
+from mesh.worknode.state.store import Origins
 from tests.mesh.replica.raw_writer import create, inc, move, put
 from tests.mesh.replica.scenario import Scenario
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import causality, paged_index
 from mesh.replica.state.compare import difference, same_waiting_ops
-from mesh.worknode import origin_index
+from mesh.worknode.state import origin_index
 from tests.mesh.replica.checks import deliver, observer
 from tests.mesh.replica.histories import FUTURE_MS, history
 from tests.mesh.replica.raw_writer import put

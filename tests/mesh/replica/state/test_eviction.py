@@ -26,11 +26,11 @@ from mesh.replica.state.compare import difference
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import load_entry_store
 from mesh.replica.state.snapshot import FOLD_VERSION
-from mesh.worknode import finished_tasks, origin_index
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.file_index import FileIndex
-from mesh.worknode.names import short_id
-from mesh.worknode.record import pack_record
+from mesh.worknode.lookup.names import short_id
+from mesh.worknode.outputs.file_index import FileIndex
+from mesh.worknode.state import finished_tasks, origin_index
+from mesh.worknode.state.record import pack_record
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.oracle import state_of

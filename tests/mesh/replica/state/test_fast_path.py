@@ -95,7 +95,7 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
     mesh, entries = random_entries(Random(number))
     roomy = node_of(mesh, mesh.root)
     roomy.receive(entries)
-    monkeypatch.setattr("mesh.worknode.origins._WITHIN_MAX", 1)
+    monkeypatch.setattr("mesh.worknode.state.origins._WITHIN_MAX", 1)
     monkeypatch.setattr(entry_store, "_RECENT_MAX", 1)
     narrow = node_of(mesh, mesh.root)
     for entry in entries:

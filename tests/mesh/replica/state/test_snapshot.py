@@ -19,8 +19,8 @@ from mesh.core.records import PutSnapshot
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED, Basis, Unreadable
-from mesh.worknode import origin_index as born_pages
-from mesh.worknode.store import Store
+from mesh.worknode.state import origin_index as born_pages
+from mesh.worknode.state.store import Store
 from tests.mesh.replica.checks import observable_state, observer
 from tests.mesh.replica.raw_writer import create, move, put, raw_writer
 from tests.mesh.replica.scenario import Scenario

@@ -26,7 +26,7 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.plan import Planner, check_text
-from mesh.worknode.store import Origin
+from mesh.worknode.state.store import Origin
 from tests.mesh.replica.member import MemberHarness
 
 

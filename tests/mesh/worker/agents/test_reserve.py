@@ -8,7 +8,7 @@ import pytest
 
 from cli.output.allowances import subscription_lines
 from mesh.core.allowances import ALLOWANCES_MAX, UNDATED_S, Allowance
-from mesh.features.reporting import allowances
+from mesh.features.reporting.problems import allowances
 from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Outcome, Report
 from mesh.storage import login_usage

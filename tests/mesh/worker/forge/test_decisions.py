@@ -31,7 +31,7 @@ from mesh.worker.forge.protocol import (
     State,
     Verdict,
 )
-from mesh.worknode.stage import Stage
+from mesh.worknode.lifecycle.stage import Stage
 
 PULL = PullRequest(
     number=1,

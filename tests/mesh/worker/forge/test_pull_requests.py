@@ -11,7 +11,7 @@ from mesh.worker.forge.protocol import State
 from mesh.worker.forge.settings import ForgeSettings
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.landing.settings import GitSettings
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.worker.forge.proposals import reaches
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.waiting import wait_until

@@ -10,7 +10,7 @@ from mesh.core.errors import Denied, MeshError, NotFound
 from mesh.features.agents.claim_views import last_failure
 from mesh.runs.outcomes import Outcome
 from mesh.worker.git.branches import evidence
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, landed_titles, sh
 

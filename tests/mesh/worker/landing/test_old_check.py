@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cli.output import query
-from mesh.features.reporting import incidents
+from mesh.features.reporting.finished import incidents
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.forge.text import on_old_check
 from mesh.worker.git.clones.repository import Repository

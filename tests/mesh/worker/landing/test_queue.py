@@ -15,7 +15,7 @@ from mesh.features.landing.receipts import landing_status, receipt_of
 from mesh.worker.git.branches.trailers import landing_message
 from mesh.worker.landing import target, turn_runner
 from mesh.worker.landing.check_files import check_files
-from mesh.worknode.resolve import resolve
+from mesh.worknode.items.resolve import resolve
 from tests.mesh.worker.git.deliveries import wait_of
 from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, landed_titles, sh

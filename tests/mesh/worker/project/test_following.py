@@ -4,7 +4,7 @@ import pytest
 from attrs import define
 
 from mesh.core.errors import Precondition
-from mesh.features.reporting import setup_needed
+from mesh.features.reporting.problems import setup_needed
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.changes import followed

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 from itertools import product
 from unittest.mock import patch
 
-from mesh.api.sdk import step_questions
+from mesh.api.sdk.steps import step_questions
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.handlers.draw import draw
 from tests.mesh.api.sdk.handlers.judge import violations

@@ -15,7 +15,7 @@ from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.tasks.claiming import delegation
 from mesh.swarm.delegation import GRANT_MS, OPT_IN, Permissions
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of
 from tests.waiting import until
 

@@ -6,8 +6,8 @@ import pytest
 
 from mesh.core.errors import Denied
 from mesh.operations.context import Context
-from mesh.worknode.text import id_bytes
-from mesh.worknode.urgency import DAY_MS
+from mesh.worknode.backlog.urgency import DAY_MS
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.single_node import single_node
 

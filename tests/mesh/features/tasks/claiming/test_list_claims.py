@@ -11,7 +11,7 @@ import pytest
 
 from mesh.features.tasks.claiming import best_claims
 from mesh.testing import Cluster
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 from attrs import define, field
 
-from mesh.worknode.text import id_bytes
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.policy.spending import Job, mesh  # noqa: F401 - a fixture
 from tests.waiting import until
 

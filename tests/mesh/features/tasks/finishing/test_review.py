@@ -13,9 +13,9 @@ from mesh.features.tasks.finishing import review
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.backlog.backlog import Backlog
-from mesh.worknode.delivery import LAND
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json, id_bytes
+from mesh.worknode.lifecycle.delivery import LAND
+from mesh.worknode.state.store import STATUS
+from mesh.worknode.syntax.text import from_json, id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.single_node import single_node
 

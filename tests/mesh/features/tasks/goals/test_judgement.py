@@ -8,7 +8,7 @@ import random
 import pytest
 
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.features.reporting import waits
+from mesh.features.reporting.waiting import waits
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.features.tasks.goals.judgement import ROUNDS_MAX
 from mesh.worker.agents.goal_workspace import goal_prompt

@@ -10,8 +10,8 @@ import pytest
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, NotFound
 from mesh.core.writes import SetRegister
-from mesh.worknode.overlaps import CREATED_BY
-from mesh.worknode.text import id_bytes, node_value
+from mesh.worknode.items.overlaps import CREATED_BY
+from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.cli.conftest import founded, fresh, machine, running
 from tests.mesh.features.members import mesh_of
 

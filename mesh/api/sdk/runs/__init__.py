@@ -1,0 +1,12 @@
+"""
+One call of a handler, from its claim to its outcome.
+
+- `serving` calls a handler for many tasks at once.
+- `run` drives the attempt, and reports its outcome.
+- `interruption` decides how async code is cancelled, under trio and under asyncio.
+- `doorbell` wakes a `receive` at a message, and `lingering` lets it keep its run.
+- `trace` writes and reads the run's log.
+- `observer` describes a run to telemetry, and `spans` gives OpenTelemetry the creations, runs and
+  steps.
+- `handler_context` knows to which handler or block the calling code belongs.
+"""

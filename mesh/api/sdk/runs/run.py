@@ -1,0 +1,718 @@
+"""
+One run of a handler or block. It drives the `Attempt` of `mesh.runs` from the event loop.
+
+The attempt decides when the run is to end, and with what outcome. This module passes it the
+program's calls and the node's *news*: that the claim has ended, or that the run must be
+interrupted. It also interrupts the handler or block, and reports the outcome.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import sys
+import time
+import traceback
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    ExitStack,
+    nullcontext,
+    suppress,
+)
+from contextvars import ContextVar
+from enum import Enum, auto
+from functools import partial
+from typing import Any, Final
+
+import anyio
+from attrs import evolve
+
+from mesh.api.sdk.errors import Fail, Halted, Stopped, log_warning
+from mesh.api.sdk.loops.claims import Claims
+from mesh.api.sdk.loops.loop import Loop
+from mesh.api.sdk.loops.queues import News, Watched
+from mesh.api.sdk.process.context_managers import contextmanager
+from mesh.api.sdk.process.termination import TERMINATION
+from mesh.api.sdk.raised import failures
+from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.runs.interruption import CLEAN_UP_S, Interruption
+from mesh.api.sdk.runs.lingering import Linger
+from mesh.api.sdk.runs.observer import Observer
+from mesh.api.sdk.runs.trace import Trace
+from mesh.api.sdk.usage.spending import Spending
+from mesh.api.sdk.values import result_arguments
+from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
+from mesh.core.limits import SIGNAL_ECHO_S
+from mesh.core.visible_text import printable
+from mesh.core.workers import ClaimState
+from mesh.runs import attempt as events
+from mesh.runs.attempt import REASON_CHARACTERS_MAX, Attempt, final_call
+from mesh.runs.ends import has_ended_in_a_wait
+from mesh.runs.outcomes import Call, Outcome, Report
+from mesh.storage.worker_status import RunningStep
+
+#: How long a program that is shutting down or cancelled may take to release its task.
+RELEASE_S_MAX: Final = 5.0
+#: How long the call of a `once` step may go on after its run is interrupted. Another run waits
+#: equally long for that call's outcome before it asks a person. A guess.
+ONCE_CALL_S_MAX: Final = 120.0
+_STOP_POLL_S: Final = 0.05
+#: How many nested `except` and `finally` clauses for `Stopped` count as clean-up, in which a call
+#: raises `Stopped` again. Deeper nesting is probably a recursive retry that pays for a model call
+#: each time, so the call raises `Halted` instead.
+_CLEAN_UPS_MAX: Final = 3
+#: The run whose handler or block the calling code belongs to.
+CURRENT: Final[ContextVar[Run | None]] = ContextVar("mesh run", default=None)
+#: The runs of this process whose handler or block has begun and not ended.
+RUNNING: Final[set[Run]] = set()
+STOPPED_HINT: Final = "do not catch mesh.Stopped, or raise it again after cleaning up"
+_log: Final = logging.getLogger("mesh")
+type _FinishSteps = Callable[[BaseException | None], Awaitable[BaseException | None]]
+
+
+class Origin(Enum):
+    """The call that has claimed a task."""
+
+    CLAIM = auto()
+    WORK = auto()
+    SERVE = auto()
+
+
+async def _without_steps(error: BaseException | None) -> BaseException | None:
+    return error
+
+
+class Run:
+    """
+    The supervision of one claim, from the start of its code until its outcome is reported.
+
+    Attributes:
+        until_empty: Whether its loop ends with its tasks, and so waits only briefly for the node.
+        on_termination: Is called when the run is first asked to end.
+        lending_job: Under `serve`, returns a context manager during which another task may use this
+            run's job.
+        has_lent_job: Whether it is in that context.
+        linger: Under `serve`, says whether a `receive` keeps the run.
+        scope: The outermost scope, which encloses all the run's steps.
+        is_unconfirmed: Whether it has sent a record that no majority of the hosts has stored.
+        has_on_failure: Whether its handler declares an `on_failure`.
+        has_new_step: Whether it has computed and stored a step.
+        steps_until_s: From this time on, it is released instead of beginning another step.
+        once_calls: The `once` steps whose function is running. An interruption waits for them.
+        finish_steps: Takes the handler's or block's exception, if any, and returns the error to
+            report.
+    """
+
+    def __init__(self, view: dict[str, Any], claims: Claims) -> None:
+        self.id = str(view["id"])
+        self._view = view
+        self.claims = claims
+        self.link = claims.link
+        self.origin = Origin.CLAIM
+        self.loop: Loop | None = None
+        self.until_empty = False
+        self.attempt = Attempt(0.0, is_cooperative=True)
+        self.trace = Trace(self.link.home, self.id, self.number)
+        self.on_termination: Callable[[], object] = bool
+        self.lending_job: Callable[[], AbstractAsyncContextManager[None]] | None = None
+        self.has_lent_job = False
+        self.linger: Linger | None = None
+        self.scope = Scope()
+        self.observer = Observer(view, self.address, self.scope, self.trace.mask)
+        self.is_unconfirmed = False
+        self.has_on_failure = False
+        self.has_new_step = False
+        self.steps_until_s = math.inf
+        self.is_settled = False
+        self.has_met_stop = False
+        self._was_cancelled = False
+        self._has_failed_in_stop = False
+        self.finish_steps: _FinishSteps = _without_steps
+        #: How many requests are in flight that store steps, or report a `spend` that need not
+        #: raise. While there are any, an interruption delays the cancellation, so that the paid
+        #: result is stored.
+        self._sparing = 0
+        self._has_spent_outside_steps = False
+        #: Whether the first `spend` outside steps has returned although the run was to end.
+        self._was_spared = False
+        self.once_calls: set[Scope] = set()
+        #: If the run is interrupted during `once_calls`: their deadline, by `time.monotonic`.
+        self._once_deadline_s: float | None = None
+        self.spent = Spending()
+        self._interruption: Interruption | None = None
+        self._claimed_s = anyio.current_time()
+        self._began_s: float | None = None
+        #: The news that has arrived during `holding_news`; None at any other time.
+        self._held_news: list[tuple[ClaimState, str | None]] | None = None
+        #: Whether the node has said that the claim is over.
+        self._is_end_known = False
+        self._has_archived_itself = False
+
+    def drop_hooks(self) -> None:
+        """Let a settled run be freed at once. Its hooks refer to it, and the collector is slow."""
+        self.on_termination = bool
+        self.lending_job = None
+        self.finish_steps = _without_steps
+
+    @property
+    def number(self) -> int:
+        return int(self._view["claim"]["attempt"])
+
+    @property
+    def address(self) -> str:
+        return str(self._view.get("part_of", {}).get("address", self.id))
+
+    @property
+    def short(self) -> str:
+        return str(self._view["short"])
+
+    @property
+    def is_from_loop(self) -> bool:
+        return self.origin is not Origin.CLAIM
+
+    @property
+    def elapsed_s(self) -> float:
+        return anyio.current_time() - (self._claimed_s if self._began_s is None else self._began_s)
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self._was_cancelled or bool(self._interruption and self._interruption.was_felt)
+
+    def _handle(self, event: events.Event) -> None:
+        # The attempt's deadlines apply only to commands, so the time does not matter here.
+        self.attempt.handle(event, 0.0)
+
+    async def patiently[T](self, call: Callable[[], Awaitable[T]]) -> T:
+        """Make a *call* that is safe to repeat. A loop's run waits until its node can answer."""
+        if self.loop is None:
+            return await call()
+        return await self.loop.node_waits.outlast(call, until_empty=self.until_empty)
+
+    # -- news -----------------------------------------------------------------------------------
+
+    def watched(self) -> Watched | None:
+        if self.is_settled or self._is_end_known:
+            return None
+        can_be_stopped = self.is_from_loop and self.attempt.stop_reason is None
+        return Watched(self.id, self.number, can_be_stopped)
+
+    def note_state(self, state: ClaimState, stop: str | None = None) -> None:
+        """Handle news from the node: the claim's *state*, and any reason to interrupt the run."""
+        if self._held_news is not None:
+            self._held_news.append((state, stop))
+            return
+        self._is_end_known |= state is not ClaimState.HELD
+        if self.is_settled or self.attempt.has_concluded or self._has_archived_itself:
+            return
+        if state is not ClaimState.HELD:
+            self.lose(state if state.is_lost else ClaimState.WITHDRAWN)
+        elif stop and self.is_from_loop:
+            self._terminate(events.Aborted(Report(Outcome.STOPPED, stop)))
+
+    def holding_news(self) -> ExitStack:
+        stack = ExitStack()
+        if self._held_news is None:
+            self._held_news = []
+            stack.callback(self._release_news)
+        return stack
+
+    def _release_news(self) -> None:
+        held = self._held_news or []
+        self._held_news = None
+        for news in held:
+            self.note_state(*news)
+
+    def conclude(self, state: ClaimState) -> None:
+        """Record that the program has ended the claim by itself."""
+        self._handle(events.Concluded(state))
+
+    def note_archived(self, items: Iterable[Mapping[str, Any]]) -> None:
+        """Record what the run has archived. A run that archives its task still completes it."""
+        self._has_archived_itself |= any(item["id"] == self.id for item in items)
+
+    def lose(self, state: ClaimState = ClaimState.SUPERSEDED) -> None:
+        # For a task from `m.claim`, any loss counts as SUPERSEDED. The result is then still sent,
+        # so that the program sees the node's refusal.
+        self._terminate(events.ClaimChanged(state if self.is_from_loop else ClaimState.SUPERSEDED))
+
+    def stop(self) -> None:
+        """End the run because its `serve` ends."""
+        self._terminate(events.Stop())
+
+    def _terminate(self, event: events.Event) -> None:
+        was_running = not self.attempt.must_terminate
+        self._handle(event)
+        if not self.attempt.must_terminate:
+            return
+        if isinstance(event, events.Stop):
+            # The program's grace is over.
+            self._limit_once_calls(0)
+        elif was_running:
+            self._limit_once_calls(ONCE_CALL_S_MAX)
+        if self._interruption is not None and not self.once_calls:
+            (self._interruption.cancel_later if self._sparing else self._interruption.cancel)()
+        if was_running:
+            self.on_termination()
+
+    # -- calls of `once` steps ------------------------------------------------------------------
+
+    def begin_once_call(self, step: Scope) -> None:
+        """
+        Have interruptions wait for this call.
+
+        If the call were cut off, only a person could tell its outcome.
+        """
+        self.once_calls.add(step)
+
+    def end_once_call(self, step: Scope) -> None:
+        self.once_calls.discard(step)
+        is_due = self._once_deadline_s is not None and not self.once_calls
+        if is_due and self._interruption is not None:
+            self._interruption.cancel_in(CLEAN_UP_S)
+
+    def _limit_once_calls(self, delay_s: float) -> None:
+        if self.once_calls:
+            self._once_deadline_s = time.monotonic() + delay_s
+            if self._interruption is not None:
+                self._interruption.cancel_in(delay_s)
+
+    def _is_in_spared_call(self) -> bool:
+        if self._once_deadline_s is None or time.monotonic() >= self._once_deadline_s:
+            return False
+        return not self.once_calls.isdisjoint(self.scope.innermost().lineage())
+
+    # -- the program's calls --------------------------------------------------------------------
+
+    def is_lost(self) -> bool:
+        """Whether the run is to end. If so, record that the program knows and may skip work."""
+        is_lost = self.attempt.must_terminate or self.attempt.claim.is_lost
+        if is_lost:
+            self._handle(events.Noticed())
+        return is_lost
+
+    def raise_if_stopped(self) -> None:
+        is_stopped = self.attempt.must_terminate or self.attempt.is_interrupted
+        if is_stopped and not self._is_in_spared_call():
+            why = self.attempt.stop_reason or "its claim has ended"
+            raise self.stopped(f"task {self.short} was stopped: {why}")
+
+    def interrupt(self, step: Scope) -> None:
+        """Begin no further step, and store neither the run's end nor any step around *step*."""
+        self._handle(events.Interrupted())
+        for scope in step.lineage():
+            scope.is_spoilt = True
+
+    def stopped(self, message: str) -> Stopped:
+        """Mark the run as interrupted, and return the `Stopped` that the caller is to raise."""
+        self.has_met_stop = True
+        self.interrupt(self.scope.innermost())
+        stop = Stopped(message, hint=STOPPED_HINT)
+        if self._interruption is not None:
+            self._interruption.cancel_later()
+            if self.attempt.must_terminate and not self.once_calls:
+                self._interruption.cancel_after(stop)
+        return stop
+
+    @contextmanager
+    def halting(self, *, at_once: bool = False) -> Iterator[None]:
+        """
+        Wrap a method of the task, and turn `Stopped` into `Halted` if one was ignored before.
+
+        `except Exception` does not catch `Halted`. With *at_once*, the first `Stopped` is converted
+        too.
+        """
+        is_for_certain = at_once or (self.has_met_stop and not _is_cleaning_up())
+        try:
+            yield
+        except Stopped as stop:
+            # A synchronous handler's thread may still run after `serve` has settled its run.
+            is_inside = not self.is_settled or self.origin is Origin.SERVE
+            self.has_met_stop = True
+            # A pool's thread lacks the handler's context, but its exception reaches the handler.
+            is_in_pool = CURRENT.get() is None and self.origin is Origin.SERVE
+            if is_for_certain and is_inside and (CURRENT.get() is self or is_in_pool):
+                raise Halted(self.id, stop.message) from None
+            raise
+
+    async def report_spending(self, *, last: bool) -> None:
+        """Report `spent`, to which a call has just been added."""
+        is_cancelled = self._interruption is not None and self._interruption.has_begun
+        self._handle(events.Paid(is_last=last and not is_cancelled))
+        step = self.scope.innermost()
+        if step is self.scope:
+            await self._report_spending_outside_steps()
+            return
+        # If the run is to end, let the enclosing step continue past one `spend`. The step can then
+        # store its result, so that the next run does not pay for the model call again.
+        may_finish = not step.was_spared
+        with self.spared() if may_finish else nullcontext():
+            await even_if_cancelled(self._send_spending)
+        if may_finish and not step.is_spoilt:
+            step.was_spared = self.attempt.must_terminate or self.attempt.is_interrupted
+        else:
+            self.raise_if_stopped()
+
+    async def _report_spending_outside_steps(self) -> None:
+        """
+        Let the first such call return despite a budget or the brake.
+
+        It is often the only one, so the handler is about to return the answer that it has paid for.
+        """
+        may_finish = not (self._has_spent_outside_steps or self.scope.is_spoilt)
+        self._has_spent_outside_steps = True
+        if may_finish and self.attempt.stop_reason and self._interruption is not None:
+            # The news came just before this call, so the cancellation may not have begun.
+            self._interruption.cancel_later()
+        with self.spared() if may_finish else nullcontext():
+            await even_if_cancelled(self._send_spending)
+        is_only_stopped = self.attempt.stop_reason is not None and not self.attempt.claim.is_lost
+        if may_finish and is_only_stopped and not self.attempt.is_interrupted:
+            self._was_spared = True
+        else:
+            self.raise_if_stopped()
+
+    async def report_spending_and_go_on(self) -> None:
+        """Like `report_spending`, but leave it to the caller to refuse its next request."""
+        self._handle(events.Paid(is_last=False))
+        with self.spared():
+            await even_if_cancelled(self._send_spending)
+
+    @contextmanager
+    def spared(self) -> Iterator[None]:
+        self._sparing += 1
+        try:
+            yield
+        finally:
+            self._sparing -= 1
+
+    def begin_step(self) -> None:
+        """Raise Stopped if no further step may be computed."""
+        self._handle(events.Paid(is_last=False))
+        self.raise_if_stopped()
+
+    async def send_steps(self, steps: Sequence[Mapping[str, Any]], *, is_alone: bool) -> None:
+        """
+        Store *steps*, and handle the news in the node's response.
+
+        *is_alone* says that no other step is running. An interruption then loses no work, so the
+        node may end the run to make way for other tasks.
+        """
+        with self.spared():
+            queue = await self.claims.queue()
+            store = partial(queue.steps, self.id, self.number, steps, between_steps=is_alone)
+            news = await self.patiently(store)
+            self.is_unconfirmed |= news.is_unconfirmed
+            self.note_state(news.state, news.stop)
+
+    async def check_for_stop(self) -> None:
+        """Ask the node for news, and raise Stopped if the run is to end."""
+        await self.send_steps([], is_alone=False)
+        self.raise_if_stopped()
+
+    async def _send_spending(self) -> None:
+        queue = await self.claims.queue()
+
+        async def send() -> News:
+            return await queue.spend(self.id, self.number, self.spent.spent)
+
+        news = await self.patiently(send)
+        self.note_state(news.state, news.stop)
+
+    # -- the code -------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        self._began_s = anyio.current_time()
+        self.claims.begin(self)
+        RUNNING.add(self)
+        if self.loop is not None:
+            self.loop.status.begin(self)
+        self.observer.begin(self.loop.under if self.loop else None)
+
+    def running_step(self) -> RunningStep | None:
+        return self.observer.running_step()
+
+    def warn(self, text: str) -> None:
+        """Log a warning about this run, from any context."""
+        log_warning(text, self.observer.log_fields())
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Have the block cancelled when the run is to end."""
+        interruption = self._interruption = Interruption(
+            lambda: self.attempt.must_terminate,
+            is_program_ending=self.link.background.is_program_ending,
+            on_long_shield=self._warn_of_shield,
+            shield=self.origin is Origin.SERVE,
+        )
+        was_cleaning_up = False
+        try:
+            with interruption:
+                if self.attempt.must_terminate:
+                    interruption.cancel()
+                try:
+                    yield
+                except BaseException:
+                    was_cleaning_up = _is_cleaning_up()
+                    raise
+        finally:
+            self._interruption = None
+            if interruption.was_felt:
+                self._was_cancelled = True
+                self._handle(events.Interrupted())
+            # Code that was spared has not been told to end, so it has ignored nothing.
+            if interruption.has_overrun and (self.has_met_stop or not self._was_spared):
+                self._warn_of_overrun(was_cleaning_up=was_cleaning_up)
+
+    def _warn_of_shield(self) -> None:
+        self.warn(
+            f"task {self.short} is still in a shielded scope {CLEAN_UP_S:g} s after it was "
+            "stopped, and is cancelled when it leaves that scope; give the scope a timeout"
+        )
+
+    def _warn_of_overrun(self, *, was_cleaning_up: bool) -> None:
+        late = f"task {self.short} was still running {CLEAN_UP_S:g} s after"
+        if self.attempt.claim is not ClaimState.BLOCKED:
+            self.warn(f"{late} it was stopped, so it was cancelled without further waiting")
+        elif was_cleaning_up:
+            self.warn(
+                f"{late} its question, so its clean-up was cancelled; put a longer clean-up into "
+                "`with anyio.CancelScope(shield=True)`"
+            )
+        else:
+            self.warn(
+                f"{late} its question, so it was cancelled. Something may have caught "
+                "mesh.Stopped, as agent frameworks do with a tool's error; task.confirm cannot be "
+                "caught that way"
+            )
+
+    # -- the outcome ----------------------------------------------------------------------------
+
+    async def settle(self, error: BaseException | None, result: object) -> bool:
+        """
+        Report the outcome as the handler or block ends; return whether to suppress *error*.
+
+        Without an error the task is completed with *result*. An exception fails or defers it, and a
+        cancellation from outside releases the claim.
+        """
+        try:
+            error = await self.finish_steps(error)
+        except BaseException as cancellation:
+            await self._conclude_with(cancellation, None)
+            raise
+        return await self._conclude_with(error, result)
+
+    async def _conclude_with(self, error: BaseException | None, result: object) -> bool:
+        self.is_settled = True
+        RUNNING.discard(self)
+        if self.loop is not None:
+            self.loop.status.end(self)
+        self.claims.end(self)
+        try:
+            return await self._settle(error, result)
+        finally:
+            self.trace.close()
+            self.claims.forget(self.id)
+            self.loop = None
+            self.observer.end(self.attempt)
+
+    async def _settle(self, error: BaseException | None, result: object) -> bool:
+        is_contained = failures.is_contained(error, self.id)
+        if self.attempt.has_concluded:
+            return await self._settle_concluded(error) and is_contained
+        if not is_contained:
+            # A synchronous handler may still be running in its thread.
+            await self._give_back()
+            return False
+        if error is not None and await self._is_due_to_stop(error):
+            reason = self.trace.mask(failures.report_of(error).text)[:REASON_CHARACTERS_MAX]
+            self.warn(f"task {self.short} is released, since this worker is stopping: {reason}")
+            self._has_failed_in_stop = True
+            await self._give_back()
+            return True
+        is_own_error = error is not None and not self.attempt.is_interrupted
+        try:
+            ending = self._failure(error) if error and is_own_error else self._success(result)
+        except Fail as refusal:
+            error = refusal
+            # The traceback would show only this module.
+            ending = self._failure(refusal.with_traceback(None))
+        self._handle(events.Exited(ending))
+        report = self.attempt.report()
+        if report.outcome is Outcome.STOPPED:
+            self.warn(f"task {self.short} was stopped: {report.text}; see: mesh why {self.short}")
+        await even_if_cancelled(partial(self._send, await self._judged(report, error)))
+        return True
+
+    async def _is_due_to_stop(self, error: BaseException) -> bool:
+        """
+        Whether *error* counts as an interruption, because the program is stopping.
+
+        A stop may end the handler's own programs and close its clients, which is not the task's
+        fault. Any other error during a grace is the handler's own.
+        """
+        if self.attempt.is_interrupted or failures.is_verdict(error):
+            return False
+        with anyio.move_on_after(SIGNAL_ECHO_S, shield=True):
+            await TERMINATION.let_signal_arrive()
+            if failures.is_from_terminated_program(error):
+                # SIGTERM reaches the processes of a service in any order, so wait briefly for this
+                # process's own signal.
+                while not self.link.is_stopping:  # noqa: ASYNC110 - a signal's handler changes it
+                    await anyio.sleep(_STOP_POLL_S)
+                return True
+        return self.link.termination.may_cause_errors or self.link.background.is_ending()
+
+    async def _settle_concluded(self, error: BaseException | None) -> bool:
+        """Settle a run that has reported its own outcome; return whether to suppress *error*."""
+        is_unexpected = error is not None and not self.attempt.is_interrupted
+        if is_unexpected and self.origin is Origin.SERVE and isinstance(error, Exception):
+            self._log_failure(f"the handler failed after it had ended task {self.short}", error)
+            self.trace.add_failure(error)
+        self.trace.close()
+        if self.loop is not None:
+            is_done = self.attempt.claim is ClaimState.COMPLETED
+            is_sound = is_done or (self.has_new_step and has_ended_in_a_wait(self.attempt))
+            await self._judged(Report(Outcome.DONE if is_sound else Outcome.DEFERRED), None)
+        await self._say_finished()
+        return not is_unexpected or self.origin is Origin.SERVE
+
+    async def _say_finished(self) -> None:
+        """
+        Tell the node that the run is over, so that it may offer the task to this machine again.
+
+        This is needed when the program has ended the claim itself, since no final report follows.
+        """
+        if self.is_from_loop and self.link.has_node:
+            with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+                await self.link.ask(
+                    "worker_status", node=self.id, attempt=self.number, finished=True
+                )
+
+    def _success(self, result: object) -> Report:
+        """Return the report of a run that has returned; raise Fail if *result* cannot be stored."""
+        if self.attempt.is_interrupted:
+            return Report(Outcome.INTERRUPTED)
+        try:
+            return Report(Outcome.DONE, done_arguments=result_arguments(result))
+        except UsageError as error:
+            # Another run of the same handler would be paid for, and end the same way.
+            raise Fail(error.message) from error
+
+    def _failure(self, error: BaseException) -> Report:
+        report = failures.report_of(error)
+        if report.outcome is not Outcome.TASK_FAILED:
+            return report
+        self.observer.note_failure(error)
+        report = evolve(report, text=self.trace.mask(report.text)[:REASON_CHARACTERS_MAX])
+        details = None if failures.is_meant(error) else error
+        self._log_failure(f"task {self.short} failed: {report.text}", details)
+        if error.__traceback__ is not None:
+            self.trace.add_failure(error)
+        return report
+
+    def _log_failure(self, text: str, error: BaseException | None) -> None:
+        """Log an error whose traceback is printed without the secrets in its messages."""
+        if not _log.isEnabledFor(logging.ERROR):
+            return
+        details = None if error is None else (type(error), error, error.__traceback__)
+        record = _log.makeRecord(
+            _log.name, logging.ERROR, __file__, 0, "%s", (printable(text),), details
+        )
+        if error is not None:
+            lines = "".join(traceback.format_exception(error))
+            record.exc_text = printable(self.trace.mask(lines)).rstrip()
+        record.__dict__.update(self.observer.log_fields())
+        with self.observer.in_span():
+            _log.handle(record)
+
+    async def _judged(self, report: Report, error: BaseException | None) -> Report:
+        """Let the loop's pacer decide whether a failure uses one of the task's attempts."""
+        if self.loop is None or self._began_s is None:
+            return report
+        has_failed = report.outcome is Outcome.TASK_FAILED
+        source = failures.source_of(error) if has_failed and error is not None else None
+        with anyio.CancelScope(shield=has_failed):
+            judged = await self.loop.record(self.id, report, source, began_s=self._began_s)
+        may_run_again = self._view["fields"].get("max_retries") != 0
+        return judged if may_run_again else report
+
+    async def _send(self, report: Report) -> None:
+        """Report an outcome. If the node refuses it, fail the task instead where possible."""
+        is_served = self.origin is Origin.SERVE
+        is_done = report.outcome is Outcome.DONE
+        self.trace.close()
+        if report.outcome is Outcome.WORKER_FAILED:
+            # A release carries no reason.
+            with suppress(MeshError):
+                note = {"node": self.id, "attempt": self.number, "kind": "error"}
+                await self.link.ask("worker_note", **note, text=report.text)
+        try:
+            await self._end(report)
+        except UsageError as refusal:
+            await self._end(self._failure(Fail(refusal.message, retry=not (is_done and is_served))))
+        except Conflict:
+            if is_done and not self.is_from_loop:
+                raise
+            # The task's new holder reports its outcome.
+            self.lose()
+            if is_done:
+                await self._end(Report(Outcome.LOST))
+        except (Precondition, Denied) as refusal:
+            if not (is_done and is_served):
+                raise
+            await self._end(self._failure(Fail(refusal.message, retry=True)))
+
+    async def _give_back(self) -> None:
+        """End the run as interrupted, even if the caller is cancelled."""
+        self._handle(events.Stop())
+        self._handle(events.Interrupted())
+        self._handle(events.Exited(Report(Outcome.INTERRUPTED)))
+        try:
+            with anyio.move_on_after(RELEASE_S_MAX, shield=True):
+                await self._end_at_once(self.attempt.report())
+        except MeshError as error:
+            self.warn(f"task {self.short} was not released: {error}")
+
+    async def _end(self, report: Report) -> None:
+        await self.patiently(partial(self._end_at_once, report))
+
+    async def _end_at_once(self, report: Report) -> None:
+        # If a block is cancelled from outside, its task is released as if it had never run.
+        is_served = self.origin is Origin.SERVE and self._began_s is not None
+        has_run = is_served or self._has_failed_in_stop
+        call = final_call(self.id, report, folder=None, has_run=has_run)
+        if call is not None and report.outcome is Outcome.TASK_FAILED:
+            # Unlike a command's output, a handler's reason is stored as it is.
+            call = Call(call.operation, {**call.arguments, "reason": report.text})
+        if (self.is_from_loop or has_run) and not self._has_archived_itself:
+            # A lost run has no outcome to report. But if its task was withdrawn, as by a
+            # cancellation, the claim may still exist and must be released.
+            call = call or Call("release", {"node": self.id})
+            if lost := await (await self.claims.queue()).end(call, self.number):
+                self._handle(events.ClaimChanged(lost))
+        elif call is not None:
+            await self.claims.polled.end_directly(call)
+
+
+def _is_cleaning_up() -> bool:
+    """Whether the calling code is in an `except` or `finally` for a `Stopped`."""
+    stops = sum(
+        any(isinstance(member, Stopped) for member in failures.members(error))
+        for error in failures.contexts(sys.exception())
+    )
+    return 0 < stops <= _CLEAN_UPS_MAX
+
+
+async def even_if_cancelled(send: Callable[[], Awaitable[object]]) -> None:
+    """
+    Call *send*, which records work that has been paid for.
+
+    If the call is cancelled, repeat it for up to `RELEASE_S_MAX` before the cancellation goes on.
+    """
+    try:
+        await send()
+    except anyio.get_cancelled_exc_class():
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+            await send()
+        raise

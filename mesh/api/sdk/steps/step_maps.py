@@ -1,0 +1,178 @@
+"""`task.map`: a step that creates a task for each input, and waits for their results."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
+from itertools import chain, repeat
+from typing import Any, Final
+
+import anyio
+
+from crdt.classes import frozen
+from mesh.api.sdk.errors import Fail, TaskFailed
+from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, result_details
+from mesh.api.sdk.process.helpers import RETRY_S
+from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.results import ResultWaits
+from mesh.api.sdk.runs.run import RELEASE_S_MAX, Run
+from mesh.api.sdk.steps.steps import Steps
+from mesh.api.sdk.typed.details import details_in, details_text
+from mesh.api.sdk.values import json_text
+from mesh.core.errors import MeshError, Pruned, UsageError
+from mesh.core.step_keys import CHILD_KEY, short_digest
+
+type _Typed = Callable[[Any, str], Any]
+#: A stored map's details have those of each result under this key.
+_RESULTS: Final = "results"
+
+
+@frozen
+class Children:
+    """
+    The tasks that one map creates.
+
+    Attributes:
+        under: Their parent, or what creates and returns it.
+        options: The other arguments of `create`.
+        return_exceptions: Whether a TaskFailed is stored and returned in place of a result.
+        key_of: Gives each task a key of the program's own, from its input as JSON.
+        details: Those of typed inputs, by position.
+        typed: Gives a result its type, from its JSON value and its details.
+    """
+
+    inputs: list[Any]
+    under: str | Callable[[], Awaitable[str]]
+    options: Mapping[str, Any]
+    return_exceptions: bool = False
+    key_of: Callable[[str], str] | None = None
+    details: Sequence[str] = ()
+    typed: _Typed | None = None
+
+
+def with_types(results: list[Any], details: Iterable[str], typed: _Typed) -> list[Any]:
+    """Give the results their types. Those after the last of the *details* have none."""
+    return [
+        result if isinstance(result, TaskFailed) else typed(result, its_details)
+        for result, its_details in zip(results, chain(details, repeat("")), strict=False)
+    ]
+
+
+class Maps:
+    """The maps of one run."""
+
+    def __init__(self, run: Run, steps: Steps, waits: ResultWaits) -> None:
+        self._run = run
+        self._steps = steps
+        self._waits = waits
+        self._waiting_maps = 0
+
+    async def results(self, scope: Scope, children: Children) -> list[Any]:
+        """Return the stored results of a map, or else those of its children, in their order."""
+        stored, details = await self._stored_form(scope, children)
+        results = list(map(_unpacked, stored)) if children.return_exceptions else stored
+        return results if children.typed is None else with_types(results, details, children.typed)
+
+    async def _stored_form(self, scope: Scope, children: Children) -> tuple[list[Any], list[str]]:
+        """Return the results as JSON values, and their details."""
+        steps = self._steps
+        with steps.ending(scope):
+            if (text := await steps.begin(scope)) is None:
+                scope.function_name = "task.map"
+                with self._run.observer.computing(scope):
+                    outcomes = await self._outcomes(scope, children)
+                    is_packed = children.return_exceptions
+                    results = [_packed(done) if is_packed else done.result for done in outcomes]
+                details = result_details(outcomes) if children.typed else []
+                try:
+                    text = steps.result_text(scope, results)
+                    joined = details_text({_RESULTS: details} if any(details) else {}, "a map")
+                except Fail, UsageError:
+                    # Results that are too large for a step stay with the children.
+                    await steps.store_notes(scope)
+                    return results, details
+                await steps.store(scope, text, joined)
+        joined = steps.line.details.get(scope.key, "")
+        return json.loads(text), details_in(joined).get(_RESULTS, [])
+
+    async def _outcomes(self, scope: Scope, children: Children) -> list[Outcome]:
+        under = children.under if isinstance(children.under, str) else await children.under()
+        try:
+            async with self._waiting(scope, under):
+                batch = self._batch(scope, children, under)
+                outcomes = [done async for done in Map(batch, children.inputs)]
+        except Pruned:
+            # Another machine may have finished the task while this one was cut off.
+            await self._run.check_for_stop()
+            raise
+        if any(done.stage == "cancelled" for done in outcomes):
+            # The task may be cancelled too, and its children may report that first.
+            await self._run.check_for_stop()
+        return sorted(outcomes, key=lambda it: it.index)
+
+    def begin_creation(self, scope: Scope, inputs: list[Any], *, is_map: bool) -> str:
+        """
+        Note on *scope* what the node needs to know the counterparts of its children.
+
+        Return a text that is the same for this step in each run, and differs from all others.
+        """
+        era = self._steps.line.era_of_children
+        place = short_digest(f"{self._run.id} {era} {scope.key}")
+        scope.origin = {"era": era} if is_map else {}
+        if not self._steps.line.has_old_node:
+            # The digest of a step's arguments would only sample a long list.
+            texts = (json_text(value, f"input {index}") for index, value in enumerate(inputs))
+            digest = short_digest(" ".join(map(short_digest, texts)))
+            scope.origin |= {"place": place, "inputs": digest}
+        return place
+
+    def _batch(self, scope: Scope, children: Children, under: str) -> Batch:
+        place = self.begin_creation(scope, children.inputs, is_map=True)
+        return Batch(
+            self._waits,
+            self._run.link,
+            children.inputs,
+            under,
+            place,
+            options=children.options,
+            name=scope.given_name,
+            # With the prefix `map` and no recorded batch, a pruning would mistake these tasks for a
+            # map of 0.6.0, whose tasks it only removes together.
+            key_of=children.key_of or keys_by_value(CHILD_KEY + place),
+            details=children.details,
+        )
+
+    @asynccontextmanager
+    async def _waiting(self, scope: Scope, under: str) -> AsyncIterator[None]:
+        """Give up the run's job and its slot in the swarm, which its children may need."""
+        run = self._run
+        wait = partial(run.link.repeated, "steps_wait", node=run.id, attempt=run.number)
+        async with run.lending_job() if run.lending_job else nullcontext():
+            await wait(under=under)
+            self._waiting_maps += 1
+            self._steps.traffic.rest(scope)
+            try:
+                yield
+            except BaseException:
+                self._waiting_maps -= 1
+                with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+                    await wait()
+                raise
+            self._waiting_maps -= 1
+            while not self._waiting_maps and not (await wait())["has_room"]:
+                run.raise_if_stopped()
+                await anyio.sleep(RETRY_S)
+            self._steps.traffic.resume(scope)
+
+
+def _packed(outcome: Outcome) -> dict[str, Any]:
+    """Return the stored form of a result under `return_exceptions`."""
+    if isinstance(result := outcome.result_or_error(), TaskFailed):
+        return {"failure": [outcome.id, result.stage, result.reason]}
+    return {"result": result}
+
+
+def _unpacked(stored: dict[str, Any]) -> Any:
+    return stored["result"] if "result" in stored else TaskFailed.of(*stored["failure"])

@@ -1,0 +1,226 @@
+"""
+Incidents: ended work that a person should look at.
+
+No state ends one. It counts as handled after a few days, or once a person who has seen it comments
+on the task or archives it, which `responses` records. A changed check affects all later work, and
+a call with an unknown outcome may have moved money, so these two do not expire.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_COMMENT
+from crdt.classes import define, field
+from mesh.features.index.items import State
+from mesh.features.index.service import Index, index_for, index_of
+from mesh.features.index.subtrees import key_ranges
+from mesh.features.landing import changed_checks
+from mesh.features.reporting.finished.incident_kinds import INCIDENTS
+from mesh.features.reporting.finished.outcomes import Flag, outcome_of
+from mesh.features.reporting.waiting.unknown_calls import CODE as UNKNOWN_OUTCOME
+from mesh.features.reporting.waiting.unknown_calls import unknown_calls, with_due_calls
+from mesh.features.tasks.goals.rival_plans import built_twice
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import query_slices
+from mesh.operations.token_scope import is_within
+from mesh.replica.replica import Replica
+from mesh.worknode.decisions import withdrawals
+from mesh.worknode.decisions.stops import LANDING, Cancelled, CancelledGoal
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lookup.reading import log
+from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.bookkeeping import RESPONSES
+from mesh.worknode.syntax.text import to_json
+
+#: From a Friday evening to the Monday evening after it.
+INCIDENT_MS: Final = 3 * 86_400_000
+#: The latest completed tasks that are looked at, and as many outside batches.
+LOOKED_AT_MAX: Final = 2_000
+_RECENT: Final = f"""
+    SELECT id, coalesce(scope, parent) FROM unheld
+    WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
+    ORDER BY ended_ms DESC LIMIT ?
+"""  # noqa: S608 - constants only
+_OUTSIDE_BATCHES: Final = f"""
+    SELECT ended_ms, id, coalesce(scope, parent) FROM unheld
+    WHERE key BETWEEN ? AND ? AND +state = {State.DONE} AND batch IS NULL AND +ended_ms >= ?
+"""  # noqa: S608 - constants only
+
+
+@define(eq=False)
+class _Known:
+    """The flags of recent tasks, by task, its messages, and what other items add to them."""
+
+    flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
+
+    def forget_changed(self, store: Store) -> None:
+        """A write from across a partition may be older than the task's last change."""
+        if self._feed.attach(store):
+            self.flags = {}
+        self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._feed.changed}
+        self._feed.changed.clear()
+
+
+async def incidents(
+    context: Context, root: WorknodeId | None = None
+) -> list[tuple[WorknodeId, Flag]]:
+    """
+    Return the incidents that are not handled, the latest first. Cost: O(recent tasks).
+
+    Those outside *root* may be left out.
+    """
+    node = context.node
+    # The monitor of an embedded node is no reason to build an index.
+    index = await index_for(context) if context.operation or index_of(node).exists else None
+    known = node.services.get(_Known)
+    slices = query_slices(node)
+
+    @cache
+    def withdrawn(parent: WorknodeId) -> tuple[object, ...]:
+        """What changes whenever an item at or above *parent* is cancelled or archived."""
+        store = node.replica.store
+        stopped = node.tasks.barrier(parent, LANDING, Cancelled, CancelledGoal)
+        notes = (withdrawals.note_stamps(store, item) for item in lineage(store, parent))
+        return stopped, *notes, *withdrawals.archivings(store, parent).values()
+
+    def message_count(item: WorknodeId) -> int:
+        return len(task_messages(node.replica.store, item))
+
+    @cache
+    def inherited_count(parent: WorknodeId) -> int:
+        return sum(map(message_count, lineage(node.replica.store, parent)))
+
+    if index is not None:
+        known.forget_changed(node.replica.store)
+        flags = {}
+        latest = await _recent(index)
+        skipped = _outside(node.replica.store, root, latest)
+        for task, parent in (it for it in latest if it[0] not in skipped):
+            store = node.replica.store
+            # Most tasks have no subtasks, and so need not be read from the disk.
+            rivals = built_twice(store, task) if store.tree.family(task) else ()
+            messages = message_count(task) + inherited_count(parent)
+            key = task, messages, (*withdrawn(parent), *rivals)
+            flags[key] = known.flags[key] if key in known.flags else unhandled(node, task)
+            await slices.next()
+            await node.settled()
+        known.flags = flags | {key: it for key, it in known.flags.items() if key[0] in skipped}
+    recent = [
+        (task, flag)
+        for (task, *_), found in known.flags.items()
+        for flag in found
+        if flag["code"] != UNKNOWN_OUTCOME
+    ]
+    lasting = (
+        (task, flag)
+        for task in changed_checks.unanswered(node.replica)
+        for flag in _flags(node, task)
+        if flag["code"] == changed_checks.CODE
+    )
+    return _unknown_outcomes(node) + recent + [it for it in lasting if it not in recent]
+
+
+def _outside(
+    store: Store, root: WorknodeId | None, tasks: list[tuple[WorknodeId, WorknodeId]]
+) -> set[WorknodeId]:
+    """Return those of the *tasks*, which come with their parents, that are not within *root*."""
+    if root is None or root == store.root:
+        return set()
+    parents = {it for it in {parent for _, parent in tasks} if not is_within(store, it, root)}
+    return {task for task, parent in tasks if parent in parents and task != root}
+
+
+def _unknown_outcomes(node: Node) -> list[tuple[WorknodeId, Flag]]:
+    return [
+        (task, flag)
+        for task in with_due_calls(node)
+        for flag in unhandled(node, task)
+        if flag["code"] == UNKNOWN_OUTCOME
+    ]
+
+
+def needs_person(node: Node, task: WorknodeId, age_ms: int) -> bool:
+    """Whether a task that has last changed *age_ms* ago has an incident that is not handled."""
+    is_listed = age_ms < INCIDENT_MS or bool(unknown_calls(node, task))
+    return is_listed and bool(unhandled(node, task))
+
+
+async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
+    """Return the latest completed tasks with their parents, and those that batches displace."""
+    node = index.node
+    slices = query_slices(index.node)
+    since_ms = node.now().wall_ms - INCIDENT_MS
+    latest = index.rows(_RECENT, since_ms, LOOKED_AT_MAX)
+    if len(latest) < LOOKED_AT_MAX:
+        return latest
+    outside_batches = []
+    # The last pages usually have the latest tasks, which spares reading the rows of the others.
+    for keys in reversed(list(key_ranges(index))):
+        outside_batches += index.rows(_OUTSIDE_BATCHES, *keys, since_ms)
+        if len(outside_batches) > LOOKED_AT_MAX:
+            outside_batches = sorted(outside_batches, reverse=True)[:LOOKED_AT_MAX]
+            since_ms = outside_batches[-1][0]
+        await slices.next()
+    await node.settled()
+    displaced = [row[1:] for row in sorted(outside_batches, reverse=True)]
+    return list(dict.fromkeys(latest + displaced))
+
+
+def unhandled(node: Node, task: WorknodeId) -> list[Flag]:
+    """Return the incidents of a task to which no person has responded."""
+    replica = node.replica
+    if not (events := _events(replica, task)) or _older_response_hlc(replica, task) > max(events):
+        return []
+    responses = [to_json(names) for _, _, names in log(replica, task, NS_COMMENT, RESPONSES)]
+    informed = [
+        names
+        for names in responses
+        if isinstance(names, list) and all(f"{hlc:x}" in names for hlc in events)
+    ]
+    flags = _flags(node, task)
+    return [flag for flag in flags if not any(flag["code"] in names for names in informed)]
+
+
+def incident_names(node: Node, task: WorknodeId) -> list[str]:
+    """Return what a response names: the codes of a task's incidents, and what has led to them."""
+    row = node.tasks.row(task)
+    is_recent = row is not None and row.ended_ms >= node.now().wall_ms - INCIDENT_MS
+    is_listed = is_recent or task in changed_checks.unanswered(node.replica)
+    is_listed = is_listed or bool(unknown_calls(node, task))
+    events = _events(node.replica, task) if is_listed else []
+    codes = {flag["code"] for flag in _flags(node, task)} if events else set()
+    return sorted({*codes, *(f"{hlc:x}" for hlc in events)}) if codes else []
+
+
+def _flags(node: Node, task: WorknodeId) -> list[Flag]:
+    return [flag for flag in outcome_of(node, task)["flags"] if flag["code"] in INCIDENTS]
+
+
+def _events(replica: Replica, task: WorknodeId) -> list[int]:
+    """Return the timestamps of a task's end and of what it missed; none if it has no incident."""
+    completion = history_of(replica.store, task).completion
+    if completion is None:
+        return list(INCIDENTS[UNKNOWN_OUTCOME].events(replica, task))
+    finders = dict.fromkeys(incident.events for incident in INCIDENTS.values())
+    events = [hlc for find in finders for hlc in find(replica, task)]
+    return [completion.hlc, *events] if events else []
+
+
+def _older_response_hlc(replica: Replica, task: WorknodeId) -> int:
+    """Return the last comment or archiving without a response, which only the clock can place."""
+    comments = [(task, hlc) for hlc, _, _ in log(replica, task, NS_COMMENT, "comments")]
+    acts = [*comments, *withdrawals.archivings(replica.store, task).items()]
+    explained = {
+        (item, hlc)
+        for item in dict(acts)
+        for hlc, _, _ in log(replica, item, NS_COMMENT, RESPONSES)
+    }
+    return max((hlc for item, hlc in acts if (item, hlc) not in explained), default=0)
