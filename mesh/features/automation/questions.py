@@ -8,6 +8,7 @@ it needs no set-up; if escalation contacts are set, they are notified too.
 from __future__ import annotations
 
 import os
+import textwrap
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import NotRequired, TypedDict, cast
@@ -361,7 +362,7 @@ def _stored_word(context: Context, task_id: WorknodeId, thread: Thread, text: st
     command = answer_command(short_id(context.node.replica, task_id), thread.question)
     raise UsageError(
         f"{text!r:.60} does not answer this question, which takes only `{REPEAT}` or `{NO}`: "
-        f"{thread.question['text']:.200}",
+        + textwrap.shorten(thread.question["text"], 200, placeholder=" …"),
         hint=f"check its effects first, and then: {command}",
     )
 

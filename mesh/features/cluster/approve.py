@@ -91,7 +91,7 @@ def _find_request(requests: tuple[Request, ...], who: str | None) -> Request:
     if not requests:
         raise Precondition(
             "no node on this network is asking to join",
-            hint="run `mesh join` on the other machine, and start this node with --mdns",
+            hint="run `mesh join` on the other machine; a node with --no-mdns cannot hear it",
         )
     matches = [
         request for request in requests if who in (None, request.name, text_of(request.address))
