@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 import mesh
-from tests.once.shop import SWARM, Bank, may_call, open_shop
+from tests.once.shop import SWARM, Bank, may_call, open_shop, serve_app
 from tests.virtual_commands import run_command
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -122,3 +122,30 @@ def test_a_restored_founder_holds_only_what_it_decided_alone(tmp_path):
         shop.until(lambda: not shop.ask("status")["blocked"], every=2)
         shop.sleep(2)
         assert shop.on("q", lambda m: (may_call(m, inside), may_call(m, outside))) == (True, False)
+
+
+def test_a_run_that_waits_for_a_call_or_a_child_is_not_reported_as_hung():
+    bank = Bank(after_s=1)
+    app = mesh.App("Shop")
+
+    @app.handler
+    def payout(task: mesh.BlockingTask, order: str) -> None:
+        bank.pay(order, 1)
+
+    @app.handler
+    def settle(task: mesh.BlockingTask, order: str) -> None:
+        payout.run(task, order)
+
+    with open_shop() as shop:
+        serve_app(shop, app, jobs=2)
+        shop.result(shop.on("p", lambda m: settle.submit(m, "A")))
+        task = shop.on("p", lambda m: settle.submit(m, "B"))
+        shop.until(lambda: bank.count("B"), every=0.25)
+        shop.cluster.kill("p")
+        shop.cluster.restart("p")
+        shop.sleep(60)
+
+        assert len(shop.ask("list", stage="running")) == 2
+        assert shop.ask("report")["overdue"] == []
+        assert "waits for its children" in shop.why(task)
+        assert "waits for the outcome of step 'pay B'" in shop.why(task)

@@ -18,6 +18,7 @@ from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
 from mesh.features.reporting.progress.failure_groups import FailureGroups, Failures
 from mesh.features.runs.worker_list import running_steps
 from mesh.features.tasks.batches.batches import latest_size
+from mesh.features.tasks.batches.mapped_tasks import open_children
 from mesh.node.node import Node
 from mesh.operations.args import BatchListArgs
 from mesh.operations.context import Context
@@ -27,6 +28,7 @@ from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.swarms.batches import cancelled_batches
 from mesh.worknode.syntax.text import id_text, iso
+from mesh.worknode.tickets import once
 
 BATCHES_MAX: Final = 10
 OVERDUE_NAMED_MAX: Final = 20
@@ -273,10 +275,22 @@ def overdue_after_ms(longest_done_ms: int) -> int:
     return max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * longest_done_ms)
 
 
+def is_waiting(context: Context, task: WorknodeId) -> bool:
+    """Whether a task's run waits for its children or at a `once` step, which no new run cures."""
+    node = context.node
+    part = node.tasks.current(task)
+    if (row := node.tasks.row(part)) is None or row.holder is None:
+        return False
+    claimant = node.replica.author_of(row.holder.at)
+    wait = once.wait_of(node.replica, part, claimant, row.holder.attempt)
+    return wait is not None or bool(open_children(context, part))
+
+
 def _overdue(context: Context, batch: _Batch) -> Overdue | None:
     now_ms = context.node.now().wall_ms
     limit_ms = overdue_after_ms(batch.longest_done_ms)
-    claims = sorted(claim for claim in batch.running if now_ms - claim[0] >= limit_ms)
+    old = (claim for claim in batch.running if now_ms - claim[0] >= limit_ms)
+    claims = sorted(claim for claim in old if not is_waiting(context, claim[1]))
     if not claims or not batch.stages[Stage.DONE]:
         return None
     tasks = [reference(context.node.replica, task) for _, task in claims[:OVERDUE_NAMED_MAX]]

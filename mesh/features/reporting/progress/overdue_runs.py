@@ -12,7 +12,7 @@ from mesh.features.agents.registry import has_loop
 from mesh.features.index.items import State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import inside
-from mesh.features.reporting.progress.batches import OVERDUE_NAMED_MAX, overdue_after_ms
+from mesh.features.reporting.progress.batches import OVERDUE_NAMED_MAX, is_waiting, overdue_after_ms
 from mesh.features.reporting.waiting.untaken import swarm_of
 from mesh.features.runs.worker_list import running_steps
 from mesh.operations.context import Context
@@ -57,7 +57,7 @@ async def overdue_runs(context: Context, root: WorknodeId) -> list[OverdueRun]:
             address = address_of(node.replica.store, task)
             is_comparable = _is_comparable(context, address, claim)
             limit = limit_ms(node.replica.store.parent(address)) if is_comparable else None
-            if limit is not None and age_ms >= limit:
+            if limit is not None and age_ms >= limit and not is_waiting(context, task):
                 overdue.append((age_ms, task, claim))
         await slices.next()
     await node.settled()
