@@ -8,7 +8,6 @@ the agent at the start and through the agent's own hooks.
 - `prime` collects an agent's claims, the next tasks, decisions and known fixes.
 - `briefing` renders those within a token budget, and quotes the text that members wrote.
 - `brief` collects what one task needs: its history, its ancestors and its prerequisites.
-- `goal_context` adds the goal above the task, and the goal's other subtasks.
 - `attachments` chooses and orders the attached files that the agent is given.
 - `hooks` decides what to tell the agent at each point in its conversation.
 - `hook_formats` translates between those points and each agent's own events and JSON.

@@ -21,7 +21,6 @@ Health:
 - `open_alerts` keeps the alerts that have not ended across a restart.
 - `open_questions` finds the questions that are to be told, whichever machine has asked them.
 - `peer_down` decides that a member is down, and which of its peers reports that.
-- `versions` describes the members that work apart because a version is too old.
 
 Telling people:
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Generator
+from collections.abc import Set as AbstractSet
 from functools import partial
 
 from attrs import evolve
 
-from capability.ids import WorknodeId
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
@@ -16,7 +17,6 @@ from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
 from mesh.features.pruning import erasures, members
 from mesh.features.pruning.phases import Phases
-from mesh.features.pruning.spent_tenants import spent_tenants
 from mesh.features.reporting.finished.incidents import needs_person
 from mesh.features.reporting.waiting.unknown_calls import is_undone
 from mesh.node.node import Node
@@ -24,15 +24,18 @@ from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Named, Selection, select
+from mesh.replica.replica import Replica
 from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.backlog.endings import Left
 from mesh.worknode.items.declared import has_succeeded_hook
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lookup.names import title_of
 from mesh.worknode.lookup.reading import register
 from mesh.worknode.outputs.files import FileRecord, file_record
 from mesh.worknode.state.task_state import COMPLETED
+from mesh.worknode.swarms.tenants import is_removed_tenant, tenant_id
 from mesh.worknode.syntax.redaction import secrets_of
 
 
@@ -127,3 +130,26 @@ def _is_wanted(node: Node, file: FileRecord) -> bool:
     history = history_of(store, file.owner) if file.role in {"bundle", "patch"} else None
     is_unlanded = history is not None and history.completion is not None and not history.landing
     return (has_period or is_unlanded) and is_live(node, file)
+
+
+# -- the names of tenants -------------------------------------------------------------------------
+# The keys by which a pruned tenant's name stays spent.
+
+
+def spent_tenants(
+    replica: Replica, gone: AbstractSet[WorknodeId]
+) -> Generator[None, None, set[WorknodeId]]:
+    """Return the keys that would create the tenants among *gone* again, by name or by `--key`."""
+    store = replica.store
+    keys = set()
+    for item in sorted(filter(gone.__contains__, store.tree.family(TRASH))):
+        if is_removed_tenant(store, item):
+            # If a tenant was adopted or renamed, its name gives another id than its own. Spend
+            # both.
+            named = tenant_id(lineage(store, item)[1], title_of(replica, item))
+            if named not in store.origins:
+                keys.add(named)
+            if store.origins[item].key_class == CLASS_SHARED:
+                keys.add(item)
+        yield
+    return keys

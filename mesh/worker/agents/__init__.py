@@ -13,7 +13,7 @@ prompt and reads the verdict in the answer.
 - What is asked: the work on a task (`jobs`), the breakdown of a goal (`planning`), its judgement
   (`judging`), or the review of a delivery (`reviewing`). `goal_workspace` decides what a planner or
   a judge sees, and `reading` gives an agent a folder whose changes are discarded.
-- Prompts: `prompt` fills in the template, `history` adds the work log, and `sizing` cuts long lists
+- Prompts: `prompt` fills in the template and adds the work log, and `sizing` cuts long lists
   to fit. `resuming` tells a resumed agent what has changed.
 - Models: `models` has the ladders, and `outages` decides when a fallback runs.
 - Conversations: `sessions` chooses the one that a run continues, and `conversations` carries it

@@ -10,6 +10,7 @@ The one exception is a plain `tox` whose settings run all of pytest's tests.
 
 from __future__ import annotations
 
+import configparser
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
@@ -26,7 +27,6 @@ from mesh.worker.setup.files import Proposal
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 from mesh.worker.setup.proposal import READERS, inside, joined, propose
 from mesh.worker.setup.shell_lists import Command
-from mesh.worker.setup.tox import runs_whole_suite
 
 #: With more, the file would be unreadable. A guess.
 ADDED_MAX: Final = 20
@@ -322,3 +322,34 @@ def _key(script: str, folder: str = "") -> Command:
 def _name(script: str, folder: str, file: str = "") -> str:
     place = ", ".join(filter(None, (file, folder and f"in {folder}")))
     return f"{quoted(script)} ({place})" if place else quoted(script)
+
+
+# -- tox ------------------------------------------------------------------------------------------
+# Whether a call of tox runs all the tests that plain pytest would.
+
+_PLAIN_CALL: Final = re.compile(r"tox(?: run)?(?P<python> -e ?py)?")
+#: pytest, with only those arguments that choose no tests.
+_WHOLE_SUITE: Final = re.compile(
+    r"(?:(?:\{envpython\}|python3?|coverage run) -m )?py\.?test"
+    r"(?: +(?:-[vqsx]+|-r\w+|--(?:basetemp|cov[\w-]*|junit-?xml|tb|color|durations)(?:=\S+)?"
+    r"|\{posargs\}))*"
+)
+#: With these, an environment may run elsewhere, or pass although its tests fail or never ran.
+_DOUBTFUL: Final = re.compile(r"(?i)change_?dir|ignore_outcome|ignore_errors|platform|ADDOPTS")
+
+
+def runs_whole_suite(command: str, tox_ini: str) -> bool:
+    """Return False if in doubt, since a wrong False only costs a second run of the tests."""
+    if (call := _PLAIN_CALL.fullmatch(command)) is None:
+        return False
+    settings = configparser.ConfigParser(interpolation=None, strict=False)
+    try:
+        settings.read_string(tox_ini.removeprefix("\ufeff"))
+        usual = settings["testenv"]
+    except configparser.Error, KeyError:
+        return False
+    listed = settings.get("tox", "envlist", fallback=settings.get("tox", "env_list", fallback="py"))
+    has_python = call["python"] or "py" in re.split(r"[\s,]+", listed)
+    if not has_python or "testenv:py" in settings or _DOUBTFUL.search(str(dict(usual))):
+        return False
+    return any(map(_WHOLE_SUITE.fullmatch, usual.get("commands", "").splitlines()))

@@ -25,7 +25,6 @@ Markdown:
 - `checkboxes` reads a task's status from its checkbox.
 - `criteria` finds the checkboxes that are acceptance criteria instead of steps.
 - `headings` makes one task of the steps below a heading, for `--by-heading`.
-- `failing_tests` finds a step that writes tests before their code, and so cannot pass the check.
 
 JSON:
 

@@ -29,6 +29,4 @@ Particular rules:
 - `stacking` decides whether a task may start on prerequisites that have not landed.
 - `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
   each region's nodes, agents and tasks.
-
-`outside_project` warns of tasks that a linked clone's workers leave alone.
 """

@@ -11,6 +11,7 @@ import trio
 from attrs import evolve
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE
 from mesh.engine.claimants import Claimants
 from mesh.features.agents.authority import has_anywhere
@@ -25,9 +26,14 @@ from mesh.features.files.reach import file_obstacle
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.splits.when_apart import absences, apart_obstacle
 from mesh.features.tasks.claiming import hiccups
-from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
+from mesh.features.tasks.claiming.eligibility import (
+    ALL_TASKS,
+    REPOSITORY,
+    Eligibility,
+    TaskFilter,
+    over_budget,
+)
 from mesh.features.tasks.claiming.once_waits import once_obstacle
-from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates
 from mesh.features.tasks.claiming.tenant_rests import waits_for_tenant_budget
@@ -38,6 +44,8 @@ from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
 from mesh.worknode.items.view import Views, WorknodeSummary
 from mesh.worknode.lifecycle.obstacles import Column, column_of
+from mesh.worknode.lookup.names import ancestors_of, path_of, short_id, title_of
+from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import id_text
 
 _CHECKPOINT_VIEWS: Final = 50
@@ -232,3 +240,38 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
             column = "waiting"
         by_task[task_id] = column
     return by_task
+
+
+# -- tasks outside a project ----------------------------------------------------------------------
+# Naming the tasks that a linked clone's workers leave alone, since they belong to no project.
+
+_NAMED_MAX: Final = 5
+#: The most urgent open tasks outside the project that are looked at. A guess.
+_LOOKED_AT_MAX: Final = 2_000
+
+
+def warn_of_outsiders(context: Context, project: WorknodeId | None) -> None:
+    """If *project* is linked, name the open tasks outside it that no other repository has."""
+    replica = context.node.replica
+    backlog = context.node.tasks
+
+    def link(item: WorknodeId) -> object:
+        return read_fields(replica, item).register(NS_PLAIN, REPOSITORY)
+
+    def is_ours(task: WorknodeId) -> bool:
+        lineage = (task, *ancestors_of(replica.store, task))
+        return context.can_see(task) and next(filter(None, map(link, lineage)), own) == own
+
+    if project is None or not (own := link(project)):
+        return
+    outside = (t for t in backlog.open() if project not in (t, *ancestors_of(replica.store, t)))
+    tasks = list(filter(is_ours, sorted(outside, key=backlog.order.urgency)[:_LOOKED_AT_MAX]))
+    if not tasks:
+        return
+    names = [f"{short_id(replica, t)} {title_of(replica, t)[:50]!r}" for t in tasks[:_NAMED_MAX]]
+    more = f" and {len(tasks) - _NAMED_MAX} more" if tasks[_NAMED_MAX:] else ""
+    context.warn(
+        f"outside the project {path_of(replica, project)}, and so not offered here: "
+        f"{', '.join(names)}{more}; to move one: "
+        f"mesh move TASK --under {short_id(replica, project)}"
+    )
