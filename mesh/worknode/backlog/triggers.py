@@ -98,17 +98,18 @@ class Triggers:
         self._turns[trigger] = min(active, key=self._turn_rank)
         return self._turns[trigger]
 
-    def _turn_rank(self, task: WorknodeId) -> tuple[bool, bool, int, WorknodeId]:
+    def _turn_rank(self, task: WorknodeId) -> tuple[bool, bool, int, int, WorknodeId]:
         """Rank a claimed task first, and the others by how long they have been active."""
         is_unclaimed = self._tasks.current_row(task).holder is None
         # A blocked task ranks later, since it may depend on a task that would otherwise wait for
         # it.
         is_blocked = bool(self._tasks.links.indexed_needs(task))
-        created_hlc = self._rows[task].creation >> DOT_INDEX_BITS
+        creation = self._rows[task].creation
         revivals = (
             revived_hlc(self._tasks.store, it) for it in {task, self._tasks.indexed_current(task)}
         )
-        return is_unclaimed, is_blocked, max(created_hlc, *revivals), task
+        # Tasks that are redriven in one entry have the same timestamp.
+        return is_unclaimed, is_blocked, max(creation >> DOT_INDEX_BITS, *revivals), creation, task
 
     def overlap_obstacle(self, task: WorknodeId, row: Row, now_ms: int) -> Obstacle | None:
         trigger = None if row.trigger is None else self._tasks.row(row.trigger)
