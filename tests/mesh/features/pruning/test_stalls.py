@@ -10,6 +10,7 @@ from mesh.features.pruning.readiness import require_ready
 from mesh.features.reporting.waiting import unknown_calls
 from mesh.operations.timeslice import READ_BATCH
 from mesh.worknode.backlog.backlog import Backlog
+from mesh.worknode.backlog.order import Order
 from mesh.worknode.state import statehash
 from mesh.worknode.syntax.text import id_text
 from tests.mesh.features.pruning.finished_work import finished, mesh, prune
@@ -92,13 +93,13 @@ async def test_no_open_task_is_searched_for_unknown_calls_again(mesh, monkeypatc
 async def test_a_backlog_that_loads_in_steps_sorts_each_task_once(mesh, monkeypatch):
     swarm = await mesh.anna.new("Desk", kind="swarm")
     tasks = [await mesh.anna.new(f"open {number}", under=swarm) for number in range(40)]
-    placed, place = [], Backlog._place
+    placed, place = [], Order.place
 
-    def recorded(backlog, task, *rest):
+    def recorded(order, task, *rest):
         placed.append(id_text(task))
-        return place(backlog, task, *rest)
+        return place(order, task, *rest)
 
-    monkeypatch.setattr(Backlog, "_place", recorded)
+    monkeypatch.setattr(Order, "place", recorded)
     backlog = Backlog(mesh.anna.node.replica.store)
     assert len(list(backlog.load(1))) >= len(tasks) - 1
     assert sorted(it for it in placed if it in tasks) == sorted(tasks)
