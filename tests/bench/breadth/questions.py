@@ -135,7 +135,7 @@ one emit {"type": "deploy"}
 !one claim {"node": "{note}"}
 !one done {"node": "{note}"}
 !one redrive {"node": "{failed}"}
-!one redrive {"node": "/Shop/t0"}
+one redrive {"node": "/Shop/t0"}
 !one cancel {"node": "{ready}"}
 !one reopen {"node": "{ready}"}
 !one app_cancel {"under": "/Shop", "handler": "ship", "tenant": "t0"}
