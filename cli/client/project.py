@@ -40,7 +40,7 @@ def project_without(app: App, item: str) -> dict[str, Any] | None:
     above = item
     try:
         while project is not None and above != project:
-            shown = app.call("show", {"node": above, "answer": "short"})
+            shown = app.call("show", {"node": above})
             if shown["id"] == project:
                 break
             if (above := shown["parent"]) is None:
