@@ -6,6 +6,7 @@ The bodies follow the providers' API references, as those classes describe them.
 
 import pytest
 
+import mesh
 from mesh.api.sdk.usage import spending
 from tests.mesh.api.sdk.replies import CLAUDE, chat, claude, gemini, openai_response, price
 
@@ -164,13 +165,21 @@ def test_a_steps_response_is_counted_once(m, jobs, place):
             task.spend(response)
         return {"response": response} if place == "member" else response
 
+    passed = set()
+
+    def end_run_once(name):
+        """A short sleep could be over before it has ended its run."""
+        if name not in passed:
+            passed.add(name)
+            raise mesh.Snooze(0.05)
+
     def handler(task):
         result = task.step("think", think, task)
         if place == "after a wait":
-            task.sleep(0.2, name="first")
+            end_run_once("first")
         if place != "inside":
             task.spend(result.get("response", result))
-        task.sleep(0.2, name="last")
+        end_run_once("last")
 
     task = m.create("Letter", under=jobs)
     m.serve(handler, under=jobs, until_empty=True)
