@@ -237,7 +237,7 @@ class Counterparts:
         return [task for task in dict.fromkeys(same + changed) if task != child]
 
     def _may_be_contested(self, store: Store, maker: WorknodeId) -> bool:
-        """Spares most makers their broods, which are built anew whenever the maker changes."""
+        """A cheap test, since a maker's broods are built again whenever it changes."""
         if len(store.task_state(maker).claims) <= 1:
             return False
         self._follow(store)
