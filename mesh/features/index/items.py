@@ -31,7 +31,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.backlog.task import Row, row_of
 from mesh.worknode.items.schema import Kind
 from mesh.worknode.items.view import Views, kind_of, status_of
-from mesh.worknode.lifecycle.delivery import LAND
+from mesh.worknode.lifecycle.delivery import LAND, LANDED
 from mesh.worknode.lifecycle.duplicates import Duplication, duplication
 from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
@@ -68,6 +68,8 @@ _SUMMED: Final = frozenset({"amount", "estimate"})
 _UNSPACED: Final = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af]")
 #: Characters of a name that `name_hash` covers; fewer than a path component keeps of a title.
 _HASHED_CHARACTERS: Final = 60
+#: git abbreviates a commit to at least so many digits.
+COMMIT_DIGITS_MIN: Final = 7
 #: The `name` of a Worknode that may have any name: it has no title.
 ANY_NAME: Final = 0
 
@@ -192,6 +194,8 @@ class Item:
     has_dependencies: bool = False
     #: Whether its work is to land on a branch.
     has_target: bool = False
+    #: For landed work, the `commit_key` of the target's commit and of the task's own.
+    commit_keys: tuple[int | None, int | None] = (None, None)
     actors: list[Actor] = field(factory=list)
     runs: list[RunFacts] = field(factory=list)
     completion: Completion | None = None
@@ -350,6 +354,9 @@ class ItemReader:
         )
         item.batch = batch.key if (batch := batch_of(replica, task)) else None
         item.has_target = (NS_PLAIN, LAND, REGISTER) in reader.cells
+        if (NS_PLAIN, LANDED, REGISTER) in reader.cells:
+            landing = history_of(store, task).landing
+            item.commit_keys = commit_key(landing.get("commit")), commit_key(landing.get("merged"))
         item.is_check = checked_task(store, task) is not None
         self._add_parts(item, task)
         item.runs = [
@@ -484,6 +491,13 @@ def tag(field_name: str, value: str) -> str:
 def name_hash(name: str) -> int:
     """Hash an item's title for path lookup; spellings that match in a path get the same hash."""
     return crc32(safe_name(searchable(name))[:_HASHED_CHARACTERS].encode())
+
+
+def commit_key(commit: Json) -> int | None:
+    """Hash a commit's id for lookup; all its abbreviations get the same hash."""
+    if not isinstance(commit, str):
+        return None
+    return crc32(storable(commit[:COMMIT_DIGITS_MIN]).encode())
 
 
 def searchable_texts(reader: FieldReader) -> Iterator[str]:

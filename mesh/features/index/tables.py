@@ -40,6 +40,8 @@ _TABLES: Final = f"""
         is_internal INTEGER NOT NULL,
         has_dependencies INTEGER NOT NULL,
         has_target INTEGER NOT NULL,
+        landed_key INTEGER,
+        merged_key INTEGER,
         is_duplicated INTEGER NOT NULL,
         priority INTEGER NOT NULL,
         created_hlc INTEGER NOT NULL,
@@ -65,6 +67,8 @@ _TABLES: Final = f"""
     CREATE INDEX item_duplicated ON item (id) WHERE is_duplicated;
     CREATE INDEX item_address ON item (address) WHERE address IS NOT NULL;
     CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
+    CREATE INDEX item_landed ON item (landed_key) WHERE landed_key IS NOT NULL;
+    CREATE INDEX item_merged ON item (merged_key) WHERE merged_key IS NOT NULL;
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
     CREATE TABLE actor (
         key INTEGER PRIMARY KEY, author BLOB, session BLOB, UNIQUE (author, session)
@@ -79,7 +83,7 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 27)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 29)})"
 
 
 def schema() -> list[str]:
@@ -294,6 +298,7 @@ class Tables:
             item.is_internal,
             item.has_dependencies,
             item.has_target,
+            *item.commit_keys,
             item.duplication is not None,
             item.priority,
             item.created_hlc,

@@ -8,19 +8,20 @@ from typing import Final
 from capability.ids import WorknodeId
 from mesh.core.errors import Conflict
 from mesh.features.agents.attempts import Attempt, attempts_of
-from mesh.features.index.items import State
+from mesh.features.index.items import COMMIT_DIGITS_MIN, State, commit_key
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import Where, scan
+from mesh.features.index.subtrees import inside
 from mesh.features.landing.records import landing_of
 from mesh.features.reporting.finished.outcomes import DeliveryOutcome, outcome_of
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.replica.replica import Replica
 from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
 
-#: git abbreviates to at least seven digits.
-COMMIT_PREFIX: Final = re.compile(r"[0-9a-f]{7,64}")
-#: A landing is noted in the task's `commits`, with twelve digits of the commit.
-_MENTIONS: Final = "(SELECT instr(text, ?) FROM text WHERE text.key = item.key)"
+COMMIT_PREFIX: Final = re.compile(f"[0-9a-f]{{{COMMIT_DIGITS_MIN},64}}")
+_WITH_KEY: Final = f"""
+    SELECT id, parent FROM item
+    WHERE (landed_key = ?1 OR merged_key = ?1) AND +state >= {State.UNAPPROVED}
+"""
 
 
 class Provenance(WorknodeRef, DeliveryOutcome):
@@ -34,33 +35,30 @@ async def task_of_commit(context: Context, prefix: str) -> WorknodeId | None:
     """
     Return the task that landed as this commit, or whose own commit it is.
 
-    The latter reads every landed task. Raises Conflict if *prefix* is ambiguous.
+    Raises Conflict if *prefix* is ambiguous.
     """
-    node = context.node
-    slices = TimeSlices(context.node)
-    index = await current_index(node)
-    for text in (prefix[:12], " landed on "):
-        tasks = list[WorknodeId]()
-        found = list[WorknodeId]()
-        where = Where(f"state >= {State.UNAPPROVED}") & Where(_MENTIONS, (text,))
-        await scan(index, node.replica.store.root, "id", where, tasks.append)
-        for task in tasks:
-            landing = landing_of(node.replica, task)
-            commits = (
-                (landing["commit"], landing["merged"]) if landing and landing["merged"] else ()
-            )
-            if any(commit and commit.startswith(prefix) for commit in commits):
-                found.append(task)
-            await slices.next()
-        if len(found) > 1:
-            names = ", ".join(short_id(node.replica, task) for task in found[:5])
-            raise Conflict(
-                f"{prefix} is ambiguous: it matches commits of the tasks {names}",
-                hint="give more digits of the commit, or one of these tasks",
-            )
-        if found:
-            return found[0]
-    return None
+    replica = context.node.replica
+    index = await current_index(context.node)
+    is_inside = inside(replica.store, replica.store.root)
+    found = [
+        task
+        for task, parent in index.rows(_WITH_KEY, commit_key(prefix))
+        if is_inside(parent) and _has_landed_as(replica, task, prefix)
+    ]
+    if len(found) > 1:
+        names = ", ".join(short_id(replica, task) for task in found[:5])
+        raise Conflict(
+            f"{prefix} is ambiguous: it matches commits of the tasks {names}",
+            hint="give more digits of the commit, or one of these tasks",
+        )
+    return found[0] if found else None
+
+
+def _has_landed_as(replica: Replica, task: WorknodeId, prefix: str) -> bool:
+    landing = landing_of(replica, task)
+    if landing is None or not landing["merged"]:
+        return False
+    return landing["commit"].startswith(prefix) or landing["merged"].startswith(prefix)
 
 
 def provenance_of(context: Context, task: WorknodeId) -> Provenance:

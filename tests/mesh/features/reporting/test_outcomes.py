@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from cli import overview
 from cli.output import access, landing, query, tree
 from mesh.api.http import rest
 from mesh.core.errors import Conflict, NotFound
+from mesh.features.reporting.finished import commits
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import (
     BASE,
@@ -144,6 +146,25 @@ async def test_audit_of_a_commit_gives_its_task_agent_check_and_approvals(tmp_pa
     text = access.audit(audit)
     for words in ("author    anna", "agent     agent at anna", "make test: passed", "reviewed by"):
         assert words in text
+
+
+async def test_audit_of_a_commit_reads_no_other_landed_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    landing_of = Mock(wraps=commits.landing_of)
+    monkeypatch.setattr(commits, "landing_of", landing_of)
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        tasks = [await delivered(anna, f"task {number}") for number in range(4)]
+        for number, task in enumerate(tasks):
+            await accept(anna, task, commit=f"{number}" * 40)
+        assert (await anna.do("audit", what="2" * 40))["task"]["id"] == tasks[2]
+        with pytest.raises(NotFound):
+            await anna.do("audit", what="f" * 40)
+        assert landing_of.call_count == 1
+        await anna.do("reopen", node=tasks[2])
+        with pytest.raises(NotFound):
+            await anna.do("audit", what="2" * 40)
 
 
 async def test_check_output_counts_only_from_the_lander(tmp_path: Path) -> None:
