@@ -26,21 +26,11 @@ from mesh.worknode.syntax.bookkeeping import ARCHIVED_UNFINISHED, CANCELLED_UNFI
 #: Multi-value registers, so that the notes of people who were apart all count.
 ARCHIVED: Final = ARCHIVED_UNFINISHED
 CANCELLED: Final = CANCELLED_UNFINISHED
-#: The items that a note covers. For further ones, only a later landing is flagged.
+#: The tasks that a note names. For further ones, only a later landing is flagged.
 NOTED_MAX: Final = 2_000
 _ID_BYTES: Final = 6
 #: The stops that come with the note `CANCELLED`.
 CANCELLATIONS: Final = frozenset({stops.Cancelled(), stops.CancelledSwarm()})
-
-
-def noted_items(store: Store, item: WorknodeId) -> list[WorknodeId]:
-    """Return the `NOTED_MAX` nearest items at and below *item*."""
-    items = [item]
-    for above in items:
-        if len(items) >= NOTED_MAX:
-            break
-        items += sorted(store.tree.family(above))
-    return items[:NOTED_MAX]
 
 
 def is_unfinished(store: Store, item: WorknodeId) -> bool:

@@ -9,6 +9,8 @@ later. An agent's response names none.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
+from heapq import nlargest
+from math import inf
 from typing import Final
 
 from capability.ids import TRASH, WorknodeId
@@ -34,6 +36,8 @@ from mesh.worknode.tickets import once
 _WRITES_MAX: Final = 64
 #: The tasks whose incidents one archiving ends, so that it fits in an entry.
 _RESPONSES_MAX: Final = 200
+#: The items in which it looks for them. Reports look at as many.
+_READ_MAX: Final = 2_000
 #: Other operations comment in passing, as a lander does on what it has left out.
 _RESPONDING: Final = frozenset({"comment", "update", "edit", "archive", "delete"})
 
@@ -74,7 +78,7 @@ async def _archiving(context: Context, item: WorknodeId) -> list[Write]:
     is_covered = permission_filter(context, ARCHIVE | COMMENT | WRITE)
     incidents = {
         task: names
-        async for task in _noted_tasks(context, item)
+        async for task in _latest_tasks(context, item)
         if is_covered(task) and (names := _named(context, task))
     }
     # Without a response of its own, the archiving would pass for one of 0.5.0 or earlier.
@@ -83,20 +87,39 @@ async def _archiving(context: Context, item: WorknodeId) -> list[Write]:
 
 
 async def _note(context: Context, item: WorknodeId, name: str) -> list[Write]:
-    node = context.node
-    tasks = _noted_tasks(context, item)
-    unfinished = [it async for it in tasks if withdrawals.is_unfinished(node.replica.store, it)]
-    return withdrawals.note_writes(node.replica.store, item, name, unfinished)
+    store = context.node.replica.store
+    unfinished = list[WorknodeId]()
+    async for task in _within(context, item):
+        # A task on disk is completed, or has a cancellation of its own.
+        if task not in store.worknodes.finished and withdrawals.is_unfinished(store, task):
+            unfinished.append(task)
+            if len(unfinished) == withdrawals.NOTED_MAX:
+                break
+    return withdrawals.note_writes(store, item, name, unfinished)
 
 
-async def _noted_tasks(context: Context, item: WorknodeId) -> AsyncIterator[WorknodeId]:
-    """Other calls run in between, since finished tasks are read from disk."""
-    node = context.node
-    slices = query_slices(node)
-    for task in withdrawals.noted_items(node.replica.store, item):
+async def _latest_tasks(context: Context, item: WorknodeId) -> AsyncIterator[WorknodeId]:
+    """Yield the tasks in memory, and then those that went to disk last, a page at a time."""
+    store = context.node.replica.store
+    slices = query_slices(context.node)
+    page_of = store.worknodes.finished.page_number
+    pages = {
+        it: inf if (page := page_of(it)) is None else page async for it in _within(context, item)
+    }
+    for task in nlargest(_READ_MAX, pages, key=pages.__getitem__):
         await slices.next()
-        if kind_of(node.replica.store, task) in CLAIMABLE:
+        if kind_of(store, task) in CLAIMABLE:
             yield task
+
+
+async def _within(context: Context, item: WorknodeId) -> AsyncIterator[WorknodeId]:
+    """Yield the items at and below *item*, the nearest first. Other calls run in between."""
+    slices = query_slices(context.node)
+    items = [item]
+    for above in items:
+        await slices.next()
+        yield above
+        items += sorted(context.node.replica.store.tree.family(above))
 
 
 def _response(item: WorknodeId, names: list[str]) -> Write:

@@ -1,9 +1,14 @@
 """What reports and prompts say after a reply or an archiving that had not seen everything."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from mesh.features.agents.questions import answer_write, open_threads
+from mesh.features.reporting.finished import responses
+from mesh.worknode.decisions import withdrawals
 from mesh.worknode.syntax.text import id_bytes
+from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import mesh_of
 
 
@@ -42,6 +47,34 @@ async def test_withdrawn_work_needs_a_person_who_has_seen_it(
         assert await incidents(anna) == ["Euro"]
         await anna.do("comment", node=task, text="It can stay")
         assert await incidents(anna) == []
+
+
+@pytest.mark.parametrize("operation", ["archive", "cancel"])
+async def test_finished_tasks_neither_fill_the_note_nor_are_all_read(
+    tmp_path, monkeypatch, operation
+):
+    monkeypatch.setattr(withdrawals, "NOTED_MAX", 2)
+    monkeypatch.setattr(responses, "_READ_MAX", 3)
+    async with mesh_of(tmp_path) as mesh:
+        anna, delayed = mesh.anna, []
+        shop = await anna.new("Shop", kind="project")
+        for number in range(8):
+            await anna.do("done", "agent", node=await anna.new(f"Old {number}", under=shop))
+        task = await anna.new("Euro", under=await anna.new("New", kind="project", under=shop))
+        await evict(anna)
+
+        async def delay(_, writes, **__):
+            delayed.extend(writes)
+
+        with monkeypatch.context() as offline:
+            offline.setattr(type(anna.node), "submit", delay)
+            offline.setattr(responses, "kind_of", read := Mock(wraps=responses.kind_of))
+            offline.setattr(withdrawals, "kind_of", read)
+            await anna.do(operation, node=shop)
+        assert len({call.args[1] for call in read.call_args_list}) == 3
+        await anna.do("done", "agent", node=task)
+        await anna.node.submit(delayed)
+        assert await incidents(anna) == ["Euro"]
 
 
 async def test_the_work_log_says_which_question_a_late_answer_is_for(tmp_path):
