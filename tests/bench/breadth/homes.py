@@ -145,6 +145,8 @@ class Home:
 
     def measure(self, call: Callable[[], object], *, settles: bool = False) -> Cost:
         """Measure *call*; with *settles*, also the background work that follows it."""
+        if settles and self.pid:
+            self.settle()  # Earlier calls may have left work, too.
         cost = self.command_cost = Cost()
         if self.pid:
             Path(f"/proc/{self.pid}/clear_refs").write_text("5")  # Resets the peak.

@@ -154,6 +154,7 @@ one show {"node": "{landed}"}
 one show {"node": "/Code"}
 one diff {"node": "{landed}"}
 one audit {"what": "{commit}"}
+one audit {"what": "{own_commit}"}
 one list {"under": "/Code", "limit": 20, "sort": "-created"}
 one report {"queue": true}
 one review {}

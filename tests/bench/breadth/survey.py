@@ -218,7 +218,12 @@ class Survey:
         project = home.ask("create", {"title": "Code", "kind": "project"})["id"]
         # At 1,000 tasks, fewer would all stay in the cache of recently read records.
         tasks = [land(home, project, number) for number in range(size * 3 // 10)]
-        home.items |= {"landed": tasks[0], "commit": merge_of(tasks[0]), "repository": REPOSITORY}
+        home.items |= {
+            "landed": tasks[0],
+            "commit": merge_of(tasks[0]),
+            "own_commit": commit_of(tasks[0]),
+            "repository": REPOSITORY,
+        }
         # A stop moves the landed tasks to disk, where otherwise only the large home has them.
         home.stop()
         home.start("up")
