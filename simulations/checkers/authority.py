@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 from attrs import define
 
 from capability import ops
+from capability.entry import LANE_DATA
 from crdt.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from mesh.core.records import PutEntry, Record
 from mesh.worknode.lookup import reading
@@ -23,6 +24,7 @@ from simulations.checkers.checker import Checker
 from simulations.intruder import Intruder, IntruderOp
 
 if TYPE_CHECKING:
+    from mesh.core.inputs import Submit
     from simulations.host import Host
 
 
@@ -31,7 +33,8 @@ class Authority(Checker):
     """
     Checks that honest hosts apply exactly the permitted operations of intruders.
 
-    Forbidden ones are checked when they are stored, and all at rest.
+    Forbidden ones are checked when they are stored, and all at rest. Only a host's own writes use
+    its cached grants, so those are checked around each write, when rights change, and at rest.
     """
 
     NAME: ClassVar[str] = "authority"
@@ -40,18 +43,29 @@ class Authority(Checker):
         """Yield the world's intruders."""
         return (watcher for watcher in self.world.watch.watchers if isinstance(watcher, Intruder))
 
+    def submitted(self, host: Host, request: Submit) -> None:
+        del request
+        if host.is_honest:
+            self._check_cached_grants(host)
+
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         if not host.is_honest or not host.is_up:
             return
+        stored = [record for record in records if type(record) is PutEntry]
+        if any(record.own or record.entry.header.lane != LANE_DATA for record in stored):
+            self._check_cached_grants(host)
+        for intruder in self.intruders():
+            for record in stored:
+                for operation in intruder.operations.get(record.entry.id, ()):
+                    self._check_operation(host, operation)
+
+    def _check_cached_grants(self, host: Host) -> None:
         stale = next(stale_grants(host.running.replica), "")
         self.require(host, stale, that=not stale)
-        for intruder in self.intruders():
-            for record in records:
-                if type(record) is PutEntry:
-                    for operation in intruder.operations.get(record.entry.id, ()):
-                        self._check_operation(host, operation)
 
     def quiesced(self) -> None:
+        for host in self.world.honest:
+            self._check_cached_grants(host)
         for intruder in self.intruders():
             for host in self.world.honest:
                 for operations in intruder.operations.values():

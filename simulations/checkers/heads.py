@@ -7,7 +7,7 @@ room for more.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar
 
 from attrs import define, field
@@ -51,16 +51,15 @@ class Heads(Checker):
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         del inputs
-        if not host.is_honest:
+        if not host.is_honest or not (stored := _data_entries(effects)):
             return
         arrived = []
-        returned = _returned_from_set_aside(effects)
-        for record in _data_entries(effects):
+        for record in stored:
             if record.entry.header.author != host.signer.public:
                 self._arrivals[host.number].records.append(record)
                 arrived.append(record.n)
                 continue
-            if record.own and record.n not in returned:
+            if record.own and record.n not in _returned_from_set_aside(effects):
                 self._check(host, record.entry)
             self._arrivals[host.number] = _Arrivals()
         # Only now: an entry may have become valid after a write of the same step.
@@ -70,6 +69,7 @@ class Heads(Checker):
     def _check(self, host: Host, entry: Entry) -> None:
         arrivals = self._arrivals[host.number]
         table = host.running.replica.table
+        heads = _heads(host, entry)
         latest: dict[NodeKey, PutEntry] = {}
         for record in reversed(arrivals.records):
             latest.setdefault(record.entry.header.author, record)
@@ -77,16 +77,19 @@ class Heads(Checker):
             record.entry.id
             for record in list(latest.values())[:HEADS_MAX]
             if record.n in arrivals.applied and table.should_apply(record.n)
-        }.difference(_heads(host, entry))
+        }.difference(heads)
         self.checks += 1
         if not omitted:
             return
+        newest_first = [
+            (it.id, it.header.author, (it.header.prev, *_heads(host, it)))
+            for it in (record.entry for record in reversed(arrivals.records))
+        ]
         for lost in latest:
-            past = set(_heads(host, entry))
-            for record in reversed(arrivals.records):
-                header = record.entry.header
-                if record.entry.id in past and header.author != lost:
-                    past.update(_heads(host, record.entry), [header.prev])
+            past = set(heads)
+            for entry_id, author, parents in newest_first:
+                if entry_id in past and author != lost:
+                    past.update(parents)
             message = f"a new entry loses part of its past without the log of {lost.hex()[:8]}"
             self.require(host, message, that=omitted <= past)
 
@@ -102,12 +105,14 @@ def _returned_from_set_aside(effects: Sequence[Effect]) -> set[int]:
     }
 
 
-def _data_entries(effects: Sequence[Effect]) -> Iterator[PutEntry]:
-    for effect in effects:
-        if type(effect) is Persist:
-            for record in effect.records:
-                if type(record) is PutEntry and record.entry.header.lane == LANE_DATA:
-                    yield record
+def _data_entries(effects: Sequence[Effect]) -> list[PutEntry]:
+    return [
+        record
+        for effect in effects
+        if type(effect) is Persist
+        for record in effect.records
+        if type(record) is PutEntry and record.entry.header.lane == LANE_DATA
+    ]
 
 
 def _heads(host: Host, entry: Entry) -> tuple[bytes, ...]:
