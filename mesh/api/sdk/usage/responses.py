@@ -7,6 +7,7 @@ cautiously.
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -199,6 +200,8 @@ def _call(response: Any, model: str, provider: str) -> Call:
     unread = _unread_in_usage(usage, response, reading.hosts_names)
     if given is not None:
         unread = chain((f"usage.{path}" for path in unread), _unread_beside_usage(response))
+    if reported_usd(response, math.inf) is not None:
+        unread = chain(unread, ["cost, which is too high to be dollars"])
     return call._replace(
         units=units,
         context=_price_context(response, details, usage),

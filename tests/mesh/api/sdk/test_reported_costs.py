@@ -67,7 +67,9 @@ def test_a_stated_cost_replaces_the_estimate(form, caplog):
     estimate = price(GPT, "openai", input_tokens=3_000, output_tokens=200)
     counted = {host: usd(form(USAGE | usage)) for host, (usage, _) in STATED.items()}
     stated = {host: estimate if cost is None else cost for host, (_, cost) in STATED.items()}
-    assert (counted, caplog.text) == (pytest.approx(stated), "")
+    assert counted == pytest.approx(stated)
+    (of_another_unit,) = caplog.messages
+    assert "cost, which is too high to be dollars" in of_another_unit
 
 
 def test_a_stated_cost_covers_the_calls_that_a_response_lists():
