@@ -6,6 +6,9 @@ little. `first` is the first call, and `again` the cheapest repetition. `stall` 
 that the node spent while a trivial call waited. `MiB` is the rise of the node's peak memory, or the
 whole peak of a command that runs without a node, which Linux reports as at least this tool's size.
 
+Some calls can be made only once in a home, and a node's timer may fire meanwhile. So a row that
+seems to grow is measured once more on fresh copies, and keeps the cheaper cost of each size.
+
 Nodes listen on loopback only. The exit code is 1 if a row has failed, or has grown faster than its
 class allows, and 2 if the set-up has failed.
 """
@@ -13,9 +16,11 @@ class allows, and 2 if the set-up has failed.
 from __future__ import annotations
 
 import argparse
+import re
 import shutil
 import sys
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 
 from tests.bench.breadth.homes import Home, Refused
@@ -54,6 +59,15 @@ def print_table(table: dict[str, Row], factor: float) -> None:
         )
 
 
+def measured(homes: Mapping[int, tuple[Path, dict[str, str]]], only: str) -> dict[str, Row]:
+    """Measure the rows that match *only*, on a copy of each home."""
+    survey = Survey(only)
+    for size, (built, items) in homes.items():
+        with tempfile.TemporaryDirectory(prefix="bench-") as scratch:
+            survey.visit(Home(shutil.copytree(built, Path(scratch, "home")), dict(items)), size)
+    return survey.rows
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         "python -m tests.bench.breadth",
@@ -67,20 +81,21 @@ def main() -> int:
     small, large = options.sizes
     if not 400 <= small < large:
         parser.error("the sizes must rise, from at least 400")
-    survey = Survey(options.only)
-    with tempfile.TemporaryDirectory(prefix="bench-") as scratch:
-        for size in small, large:
-            built, items = built_home(options.keep or Path(scratch), size)
-            path = shutil.copytree(built, Path(scratch, str(size), "home"))
-            try:
-                survey.visit(Home(path, items), size)
-            except Refused as error:
-                print(f"The set-up failed: {error}", file=sys.stderr)
-                return 2
     factor = large / small
-    print_table(survey.rows, factor)
-    failures = sum(is_too_steep(it, factor) or bool(error_of(it)) for it in survey.rows.values())
-    print(f"{failures} of {len(survey.rows)} rows have failed or grow too fast.")
+    with tempfile.TemporaryDirectory(prefix="bench-") as scratch:
+        homes = {size: built_home(options.keep or Path(scratch), size) for size in (small, large)}
+        try:
+            rows = measured(homes, options.only)
+            if steep := [title for title, row in rows.items() if is_too_steep(row, factor)]:
+                print(f"Measured a second time: {'; '.join(steep)}")
+                again = measured(homes, "|".join(f"^{re.escape(title)}$" for title in steep))
+                rows |= {title: rows[title].cheapest_with(again[title]) for title in steep}
+        except Refused as error:
+            print(f"The set-up failed: {error}", file=sys.stderr)
+            return 2
+    print_table(rows, factor)
+    failures = sum(is_too_steep(it, factor) or bool(error_of(it)) for it in rows.values())
+    print(f"{failures} of {len(rows)} rows have failed or grow too fast.")
     return int(failures > 0)
 
 

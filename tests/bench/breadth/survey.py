@@ -39,6 +39,11 @@ class Row:
     #: For each size, the cost of the first call and of the cheapest one.
     costs: list[tuple[Cost, Cost]] = field(default_factory=list)
 
+    def cheapest_with(self, other: Row) -> Row:
+        """Combine two measurements. An error in either one stays."""
+        pairs = zip(self.costs, other.costs, strict=True)
+        return Row(self.growth, [min(it, key=lambda c: (not c[0].error, c[1].ms)) for it in pairs])
+
 
 def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -162,12 +167,15 @@ class Survey:
         )
 
     def writes(self, home: Home) -> None:
+        """Each write builds on those before it, so all are made if one is measured."""
+        questions = [(*row, f"write {row[1]} {row[2]}") for row in rows(WRITES)]
+        if not any(self.only.search(title) for *_, title in questions):
+            return
         for name in "big", "t2":  # An archived item has no path.
             home.items[name] = home.ask("show", {"node": f"/Shop/{name}"})["id"]
-        for growth, name, text in rows(WRITES):
+        for growth, name, text, title in questions:
             is_single = growth.startswith("!")
             call = partial(home.ask, name, json.loads(home.fill(text)))
-            title = f"write {name} {text}"
             self.add(
                 home,
                 growth.lstrip("!"),
@@ -175,6 +183,7 @@ class Survey:
                 call,
                 repeats=0 if is_single else 3,
                 settles=is_single,
+                is_needed=True,
             )
 
     def upkeep(self, home: Home, size: int) -> None:
@@ -232,7 +241,8 @@ class Survey:
             self.add(home, growth, title, partial(home.ask, name, json.loads(home.fill(text))))
 
     def joining(self, home: Home) -> None:
-        if not self.only.search("mesh join"):
+        joins, returns = "mesh join, to the first search", "mesh join, back after 100 writes"
+        if not (self.only.search(joins) or self.only.search(returns)):
             return
         member = Home(home.path.parent / "member", home.items)
         ticket = home.path.parent / "ticket"
@@ -247,13 +257,11 @@ class Survey:
             member.run("sync")
 
         try:
-            self.add(member, "all", "mesh join, to the first search", join, repeats=0, settles=True)
+            self.add(member, "all", joins, join, repeats=0, settles=True, is_needed=True)
             member.stop()
             for number in range(100):
                 home.ask("create", {"title": f"Missed {number}", "under": "/Notes"})
-            self.add(
-                member, "one", "mesh join, back after 100 writes", catch_up, repeats=0, settles=True
-            )
+            self.add(member, "one", returns, catch_up, repeats=0, settles=True)
         finally:
             member.stop()
             with suppress(Refused):

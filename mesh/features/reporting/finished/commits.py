@@ -21,7 +21,7 @@ COMMIT_PREFIX: Final = re.compile(f"[0-9a-f]{{{COMMIT_DIGITS_MIN},64}}")
 _WITH_KEY: Final = f"""
     SELECT id, parent FROM item
     WHERE (landed_key = ?1 OR merged_key = ?1) AND +state >= {State.UNAPPROVED}
-"""
+"""  # noqa: S608 - constants only
 
 
 class Provenance(WorknodeRef, DeliveryOutcome):
