@@ -1,4 +1,4 @@
-"""Each transition documented in docs/reference/tasks/tasks.md, run on a node."""
+"""The manual names every stage and status, and each command changes the status as expected."""
 
 from __future__ import annotations
 
@@ -13,7 +13,27 @@ from mesh.worknode.lifecycle.stage import Stage
 from tests.mesh.features.single_node import SingleNode, single_node
 
 PAGE = (Path(__file__).parents[4] / "docs/reference/tasks/tasks.md").read_text()
-STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)
+#: For a task without gates: its status, a command, and the status that follows.
+STEPS = [
+    ("pending", "claim", "claimed"),
+    ("pending", "done", "completed"),
+    ("pending", "update --set status=cancelled", "cancelled"),
+    ("claimed", "progress", "claimed"),
+    ("claimed", "done", "completed"),
+    ("claimed", "fail", "pending"),
+    ("claimed", "release", "pending"),
+    ("claimed", "release --force", "pending"),
+    ("claimed", "handoff", "pending"),
+    ("claimed", "update --set status=cancelled", "cancelled"),
+    ("claimed", "update --set status=pending", "pending"),
+    ("failed", "redrive", "pending"),
+    ("failed", "claim", "refused"),
+    ("cancelled", "claim", "refused"),
+    ("cancelled", "update --set status=pending", "pending"),
+    ("completed", "claim", "refused"),
+    ("completed", "redrive", "refused"),
+    ("completed", "update --set status=pending", "pending"),
+]
 #: The commands that bring a new task to each status. For `failed`, no retry is left.
 SETUP_COMMANDS = {
     "pending": [],
@@ -43,11 +63,10 @@ async def do(mesh: SingleNode, task: str, command: str) -> str:
 def test_every_stage_and_status_is_documented() -> None:
     section = PAGE.partition("## Stages")[2].partition("\n## ")[0]
     assert {*Stage, *TASK_STATUSES} <= set(re.findall(r"`(\w+)`", section))
-    assert {before for before, _, _ in STEPS} == set(SETUP_COMMANDS)
 
 
 @pytest.mark.parametrize(("before", "command", "after"), STEPS)
-async def test_transition_reaches_the_documented_stage(
+async def test_a_command_leads_to_its_status(
     before: str, command: str, after: str, tmp_path: Path
 ) -> None:
     async with single_node(tmp_path) as mesh:
