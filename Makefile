@@ -84,6 +84,8 @@ generate: $(READY)
 	@$(BIN)/python -m tools.kinds_reference
 	@$(BIN)/python -m tools.limits_reference
 	@$(BIN)/python -m tools.races_reference
+	@$(BIN)/python -m tools.log_reference
+	@$(BIN)/python -m tools.json_reference
 
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)

@@ -127,8 +127,8 @@ def _details(operation: Operation) -> Iterator[str]:
     if operation.needs:
         yield f"*Needs:* {operation.needs}."
     if answer := operation.answer.rstrip("."):
-        link = "[Conventions](conventions.md#json-output)"
-        yield f"*JSON:* {answer.replace('docs/reference/conventions.md', link)}."
+        link = "[JSON keys](json.md)"
+        yield f"*JSON:* {answer.replace('docs/reference/json.md', link)}."
     if errors := [
         f"{code} {cause}"
         for code, cause in operation.errors

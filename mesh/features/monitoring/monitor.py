@@ -147,9 +147,11 @@ class Monitor:
     async def _report(self, alert: Alert) -> None:
         problem = alert.problem
         node = self.node
-        event = "alert.over" if alert.is_over else "alert.raised"
         fields = (("check", alert.check), ("found", problem.found), ("remedy", problem.remedy))
-        node.log(Log("info" if alert.is_over else "error", event, fields))
+        if alert.is_over:
+            node.log(Log("info", "alert.over", fields))
+        else:
+            node.log(Log("error", "alert.raised", fields))
         if alert.check == _PEERS:
             await self._record(alert)
         self.dispatch(alert)

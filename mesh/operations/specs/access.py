@@ -402,7 +402,7 @@ _AUDIT: Final = Operation(
     text="Each entry is authorized by a chain of grants that starts at the founder's key. "
     "`tools/verify_audit.py` verifies an exported file offline, without trusting its exporter.",
     answer="`what, name, entries, chains, file`, and for a commit its `task`; "
-    "see docs/reference/conventions.md",
+    "see docs/reference/json.md",
     errors=((3, "nothing has that name"), (4, "the name is ambiguous, or FILE exists")),
 )
 
