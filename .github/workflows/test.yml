@@ -26,4 +26,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
+      # A Mac may compile some pinned packages: no wheel was found for google-re2 on macOS 14, or
+      # for zeroconf and cryptography on Intel.
       - run: make test

@@ -5,6 +5,9 @@ An editable install names the checkout by its absolute path, so a check would te
 the merge. `redirect` makes every Python load `python_path/sitecustomize.py`, which imports from the
 worktree instead. A command can drop PYTHONPATH, and with it that file. `watched` therefore has such
 a Python leave its bytecode in a folder that shows what it has imported.
+
+That misses a script which runs `python -I`, `python -E` or `env -i`, since those drop the folder's
+variable too. It also misses a check that combines `-B` with a PYTHONPATH of its own.
 """
 
 from __future__ import annotations

@@ -44,6 +44,8 @@ _UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTA
 _SENTENCE_END: Final = re.compile(r"[.!?。)\]`*\"]$")
 _REPEAT: Final = "## Your last message\n\nYou have already run once, and wrote:\n\n{answer}\n"
 #: After this many runs in a row that were refused for no known reason, a probe decides the blame.
+#: Providers reword their errors, so any failed request counts as an outage at first. But a task can
+#: cause a refusal too, as under a usage policy.
 REFUSED_RUNS_MAX: Final = 3
 PROBE: Final = "This is a test of your login. Use no tool, and reply with exactly: DONE: ready"
 #: A session survives these. After any other error before a response, it may be the cause.

@@ -6,9 +6,9 @@ of the new text, followed by the ids of the versions that it was edited from. Se
 mean concurrent edits. Only then does a reader fetch their texts and common ancestor from the log.
 
 The merge happens on read, and the next edit stores it. Nodes that wrote merges by themselves would
-keep answering each other. A text written without a version, as at an item's creation, replaces
-earlier ones like any register value. An import merges with edits, but not with another import: of
-those, the register has the one that is the latest in their source.
+keep answering each other. A text written without a version, as at an item's creation or with
+`--local`, replaces earlier ones like any register value. An import merges with edits, but not with
+another import: of those, the register has the one that is the latest in their source.
 """
 
 from __future__ import annotations
