@@ -18,12 +18,11 @@ lists the commands. A module has the command of its own name, unless others are 
   and runs git hooks. `landing` has `mesh land`, `mesh diff` and `mesh link`, and `audit_commit`
   resolves the commit of `mesh audit COMMIT`.
 - Workers: `work` starts one, and `drain` lets workers finish and exit. `sandbox` tries their
-  confinement by hand. `processes` has `mesh spawn` and `mesh logs`, and `emitted` has
-  `mesh logs --emitted`.
+  confinement by hand. `processes` has `mesh spawn` and `mesh logs`.
 - Tasks: `edit` opens the editor, and `wait` blocks until a status is reached. `files` attaches and
   saves files, `gate_check` runs a task's gates, and `resume_work` is `mesh continue`.
 - Other tools: `imports` has `mesh import` and `mesh migrate`, and `export` also has `mesh sql`.
   `csv_reimport` takes back the edited cells of an export, and `bridge` shares tasks with Claude
   Flow.
-- Learning: `help` shows help and the pages that `manual` finds, and `sim` runs the simulator.
+- Learning: `help` shows help and the manual's pages, and `sim` runs the simulator.
 """

@@ -5,8 +5,8 @@ A worker's settings come from its command line, git's configuration and the proj
 two commands share many of them. This package turns them into the objects that `mesh.worker` takes.
 
 - Options: `setting_options` generates them from the table of settings. `agent_options`,
-  `model_options`, `git_options`, `forge_options` and `sandbox_options` interpret those for the
-  coding agent, its models and fallbacks, worktrees and landing, pull requests, and confinement.
+  `git_options`, `forge_options` and `sandbox_options` interpret those for the coding agent with
+  its models and fallbacks, worktrees and landing, pull requests, and confinement.
 - Defaults: `bare` decides what `mesh work` does without a command or an agent. `shown_settings`
   shows each value and its source for `--dry-run`.
 - Running: `lifecycle` has what happens before the first claim and at the exit, and `following`

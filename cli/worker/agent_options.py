@@ -16,14 +16,13 @@ from attrs import fields_dict, frozen
 
 from cli.app import App
 from cli.coding_agents.mesh_command import mesh_command
-from cli.worker.model_options import fallbacks_of, models_of
 from cli.worker.setting_options import clone_settings, setting_options
 from cli.worker.shown_settings import ShownSetting, settings_text
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.goal_workspace import GoalWorkspace, goal_prompt
-from mesh.worker.agents.models import Choice, Models, Role
+from mesh.worker.agents.models import Choice, Ladder, Models, Role
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
 from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.reviewing import ReviewWorkspace
@@ -32,6 +31,7 @@ from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import is_confined
 from mesh.worker.git.attempts.workspace import GitWorkspace
 from mesh.worker.programs import find_program
+from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.setting import Group
 from mesh.worker.protocols import Workspace
 from mesh.worknode.syntax.text import parse_duration
@@ -295,3 +295,44 @@ def show_dry_run(
     }
     data |= {"settings": settings, "models": ladders, "fallbacks": fallbacks}
     app.done({**data, "prompt": prompt}, "\n".join(lines))
+
+
+def fallbacks_of(agent: str, texts: Sequence[str]) -> tuple[Choice, ...]:
+    """Return what the values of `--fallback` name for a worker of *agent*. Raises UsageError."""
+    choices = tuple(map(Choice.parse, texts))
+    for text, choice in zip(texts, choices, strict=True):
+        if choice.agent not in AGENTS or text.endswith(":") or (choice.model or "")[:1] == "-":
+            raise UsageError(
+                f"the fallback {text!r:.60} is not AGENT or AGENT:MODEL",
+                hint=f"start it with one of {', '.join(PROFILES)}, as in {agent}:MODEL",
+            )
+        if choice.agent not in (*PROFILES, agent):
+            raise UsageError(
+                f"the fallback {text!r:.60} has no command, since what follows -- is for {agent}",
+                hint=f"use one of {', '.join(PROFILES)}",
+            )
+    return choices
+
+
+def models_of(
+    agent: str,
+    settings: CloneSettings,
+    *,
+    first: str | None,
+    escalations: Sequence[str],
+    fallbacks: tuple[Choice, ...],
+) -> Models:
+    """
+    Return the ladders of *agent* and its *fallbacks*.
+
+    A *first* model replaces the agent's ladders for all roles, and *escalations* their upper rungs.
+    """
+    ladders: dict[tuple[str, Role], Ladder] = {
+        (name, role): settings.entries(f"models.{name}.{role}")
+        for name in Models(agent, fallbacks=fallbacks).agents
+        for role in Role
+    }
+    configured = Models(agent, dict(ladders))
+    for role in Role if first or escalations else ():
+        ladders[agent, role] = (first or configured.ladder(agent, role)[0], *escalations)
+    return Models(agent, ladders, fallbacks)

@@ -7,7 +7,7 @@ import pytest
 
 import mesh
 from cli.app import App
-from cli.commands import manual
+from cli.commands.help import FOLDER, MERGED, find_page
 from cli.group import run
 from mesh.core.errors import NotFound, UsageError
 
@@ -17,7 +17,7 @@ from mesh.core.errors import NotFound, UsageError
 )
 def test_a_page_is_found_by_its_name_its_path_or_a_link(name, capsys):
     assert run(App(), ["help", "--page", name]) == 0
-    page = manual.FOLDER / "reference/tasks/queries.md"
+    page = FOLDER / "reference/tasks/queries.md"
     assert capsys.readouterr().out == page.read_text()
 
 
@@ -52,26 +52,26 @@ def test_a_page_excludes_other_topics(other):
 
 
 def test_a_name_of_two_pages_needs_its_folder(tmp_path, monkeypatch):
-    monkeypatch.setattr(manual, "FOLDER", tmp_path)
+    monkeypatch.setattr("cli.commands.help.FOLDER", tmp_path)
     for folder in ("guides", "reference"):
         (tmp_path / folder).mkdir()
         (tmp_path / folder / "steps.md").touch()
     with pytest.raises(UsageError):
-        manual.find_page("steps")
-    assert manual.find_page("guides/steps") == tmp_path / "guides/steps.md"
+        find_page("steps")
+    assert find_page("guides/steps") == tmp_path / "guides/steps.md"
 
 
 def test_every_page_that_a_message_names_is_found():
-    root = manual.FOLDER.parent
+    root = FOLDER.parent
     sources = (path.read_text() for name in ("cli", "mesh") for path in (root / name).rglob("*.py"))
     names = {name for text in sources for name in re.findall(r"help --page ([a-z/-]+)", text)}
     assert "queries" in names
     for name in names:
-        assert manual.find_page(name).is_file()
+        assert find_page(name).is_file()
 
 
-@pytest.mark.parametrize(("former", "present"), manual.MERGED.items())
+@pytest.mark.parametrize(("former", "present"), MERGED.items())
 def test_a_merged_page_is_found_by_its_released_name(former, present):
-    assert not (manual.FOLDER / former).exists()
+    assert not (FOLDER / former).exists()
     for name in (former, former.rpartition("/")[2].removesuffix(".md")):
-        assert manual.find_page(name).samefile(manual.FOLDER / present)
+        assert find_page(name).samefile(FOLDER / present)

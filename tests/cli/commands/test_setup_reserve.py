@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli.commands.clone_setup import reserve
+from cli.commands.clone_setup.run import offer_reserve
 from mesh.worker.git.clones.repository import Repository
 from tests.mesh.worker.git.projects import ENVIRONMENT, sh
 
@@ -23,7 +23,7 @@ def offer(tmp_path, monkeypatch):
         monkeypatch.setattr("sys.stdin", io.StringIO(typed))
         said = []
         app = SimpleNamespace(note=said.append, warn=said.append)
-        reserve.offer(app, Repository.open(tmp_path), may_ask=typed is not None)
+        offer_reserve(app, Repository.open(tmp_path), may_ask=typed is not None)
         return sh(tmp_path, "git config mesh.reserve || true"), said
 
     return run

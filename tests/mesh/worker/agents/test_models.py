@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from attrs import evolve
 
-from cli.worker.model_options import fallbacks_of, models_of
+from cli.worker.agent_options import fallbacks_of, models_of
 from mesh.core.errors import UsageError
 from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.models import Choice, Role, own_failures

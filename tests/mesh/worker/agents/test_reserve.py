@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from cli.output.allowances import subscription_lines
+from cli.output.query import subscription_lines
 from mesh.core.allowances import ALLOWANCES_MAX, UNDATED_S, Allowance
 from mesh.features.reporting.problems import allowances
 from mesh.runs.breaker import Breaker
