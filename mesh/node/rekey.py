@@ -16,14 +16,17 @@ import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
 
-from capability.ids import NodeKey
+from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner
+from capability.ops import NS_SELF, Claim, Register, Release, Result
 from capability.ticket import Ticket
+from capability.verifier import data_of
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta, Record
-from mesh.node.former_agents import save_claiming_agents
+from mesh.core.sessions import read_process
 from mesh.node.repair import read_files, refuse_unusable, verified_salvage, write_database
 from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
 from mesh.node.swap import (
@@ -41,11 +44,14 @@ from mesh.replica.repair.recovery import (
     add_former_key,
 )
 from mesh.replica.repair.rekey import RetiredKeyData
+from mesh.replica.repair.rekeyed_rows import parsed_operations
 from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, member_records
-from mesh.storage import Home
+from mesh.storage import Home, local_agents
 from mesh.storage.keyfile import create_key
 from mesh.storage.salvage import Salvage
 from mesh.storage.schema import repair_marker, storage_error
+from mesh.worknode.syntax.text import to_json
+from mesh.worknode.system.node_profile import AGENT_PROCESS, AGENT_SESSION
 
 
 @frozen
@@ -119,7 +125,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         metas[META_TICKET_PEERS] = encode(ticket.addresses)
         remove(new_database(home))
         write_database(new_database(home), salvaged, retired.records(signer.public, metas, mode))
-        save_claiming_agents(home.path, retired.stranded)
+        _save_claiming_agents(home.path, retired.stranded)
         old_key = preserve_key(home)
         aside = preserve_database(home, label="old", is_key_new=True)
     except BaseException:
@@ -168,3 +174,29 @@ def _metas(records: Iterable[Record]) -> dict[str, bytes]:
 
 
 __all__ = ["RekeyResult", "rekey_home"]
+
+
+def _save_claiming_agents(home: Path, entries: Iterable[Entry]) -> None:
+    """
+    Record the agents with an open claim in *entries*, the old key's log. Raises OSError.
+
+    The new key writes stranded claims again, but it cannot write the records of their agents, which
+    only the old key may write. The home therefore keeps each such agent's session and process, so
+    that the claim still ends when the process does.
+    """
+    holders: dict[WorknodeId, bytes] = {}
+    fields: dict[tuple[bytes, str], str] = {}
+    for data in filter(None, map(data_of, entries)):
+        for _, op in parsed_operations(data):
+            match op.payload:
+                case Claim():
+                    holders[op.node] = data.session
+                case Release() | Result():
+                    holders.pop(op.node, None)
+                case Register(ns, name, value) if ns == NS_SELF:
+                    fields[data.session, name] = str(to_json(value) or "")
+    for session in set(holders.values()):
+        if (session, AGENT_SESSION) in fields:
+            process = read_process(fields.get((session, AGENT_PROCESS), ""))
+            agent = local_agents.LocalAgent(fields[session, AGENT_SESSION], process)
+            local_agents.save(home, session, agent)

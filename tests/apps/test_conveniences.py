@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import mesh
-from mesh.features.monitoring.open_alerts import FILE, read_open_alerts
+from mesh.features.monitoring.monitor import OPEN_ALERTS_FILE, read_open_alerts
 from mesh.testing import Cluster, RehearsalFailed, rehearsals
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -179,5 +179,7 @@ def test_a_rehearsal_has_its_attachment_and_runs_on_failure(virtual):
 
 
 def test_an_alert_that_was_open_before_the_upgrade_belongs_to_the_renamed_check(tmp_path: Path):
-    (tmp_path / FILE).write_text('[["landing", "held", "found", "remedy", false, "", ""]]')
+    (tmp_path / OPEN_ALERTS_FILE).write_text(
+        '[["landing", "held", "found", "remedy", false, "", ""]]'
+    )
     assert list(read_open_alerts(tmp_path)) == [("tasks", "held")]

@@ -15,10 +15,9 @@ Metrics:
 Health:
 
 - `checks` has the health checks, with their intervals, timeouts and severities.
-- `monitor` repeats the checks while the node runs.
+- `monitor` repeats the checks while the node runs, and keeps the open alerts across a restart.
 - `handlers` runs the checks once, for `mesh health`. It also has `mesh logs`.
 - `alerts` is the state machine that turns problems into alerts, without repeats or flapping.
-- `open_alerts` keeps the alerts that have not ended across a restart.
 - `open_questions` finds the questions that are to be told, whichever machine has asked them.
 - `peer_down` decides that a member is down, and which of its peers reports that.
 

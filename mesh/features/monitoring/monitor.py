@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import trio
+from attrs import astuple
 
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
 from mesh.features.monitoring import open_questions
-from mesh.features.monitoring.alerts import Alert, Alerts, Problem
+from mesh.features.monitoring.alerts import Alert, Alerts, Problem, Subject
 from mesh.features.monitoring.channels import (
     deliver,
     forget_others,
@@ -25,7 +28,6 @@ from mesh.features.monitoring.channels import (
 )
 from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.notifier import Notifier, has_notices
-from mesh.features.monitoring.open_alerts import read_open_alerts, write_open_alerts
 from mesh.features.monitoring.peer_down import (
     alert_writes,
     announce_stop,
@@ -55,6 +57,11 @@ _LATE_S: Final = 1.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
 _TOPICS: Final = frozenset([open_questions.TOPIC, *(kind.topic for kind in MESH_PROBLEMS)])
+
+#: Has the open alerts, so that the node can still end them after a restart.
+OPEN_ALERTS_FILE: Final = "open-alerts.json"
+#: The checks that had another name until 0.11.0.
+_RENAMED_CHECKS: Final = {"landing": "tasks"}
 
 
 @define(eq=False)
@@ -271,3 +278,26 @@ def backup_folder_of(node: Node) -> str:
     """Return the node's backup folder, or "" if it has none or is not monitored."""
     monitor = node.services.find(Monitor)
     return "" if monitor is None else monitor.backup_folder
+
+
+def read_open_alerts(home: Path) -> dict[Subject, Problem]:
+    """Return what `write_open_alerts` has stored. A missing or damaged file holds no alert."""
+    problems = {}
+    with suppress(OSError, ValueError, TypeError):
+        for row in json.loads((home / OPEN_ALERTS_FILE).read_bytes()):
+            match row:
+                case [str(check), str(subject), str(found), str(remedy), bool(told), str(topic), _]:
+                    problems[_RENAMED_CHECKS.get(check, check), subject] = Problem(
+                        subject, found, remedy, told, topic
+                    )
+    return problems
+
+
+def write_open_alerts(home: Path, problems: dict[Subject, Problem]) -> None:
+    """Store the *problems*, if the disk allows it. An alert must not wait for a full disk."""
+    rows = [[check, *astuple(problem)] for (check, _), problem in problems.items()]
+    with suppress(OSError):
+        if rows:
+            (home / OPEN_ALERTS_FILE).write_text(json.dumps(rows), encoding="utf-8")
+        else:
+            (home / OPEN_ALERTS_FILE).unlink(missing_ok=True)

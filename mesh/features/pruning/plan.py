@@ -10,13 +10,14 @@ from attrs import evolve
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.classes import frozen
+from crdt.cells import SET
+from crdt.classes import define, field, frozen
 from crdt.hlc import milliseconds
 from mesh.features.budgets.pruned_spending import spending_notes
 from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
+from mesh.features.policy.plans import plan_at
 from mesh.features.pruning import erasures, members
-from mesh.features.pruning.phases import Phases
 from mesh.features.reporting.finished.incidents import needs_person
 from mesh.features.reporting.waiting.unknown_calls import is_undone
 from mesh.node.node import Node
@@ -31,7 +32,8 @@ from mesh.worknode.backlog.endings import Left
 from mesh.worknode.items.declared import has_succeeded_hook
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.lookup.names import title_of
+from mesh.worknode.lookup import reading
+from mesh.worknode.lookup.names import ancestors_of, is_archived, title_of
 from mesh.worknode.lookup.reading import register
 from mesh.worknode.outputs.files import FileRecord, file_record
 from mesh.worknode.state.task_state import COMPLETED
@@ -67,7 +69,7 @@ def plan(
         selection = yield from select(node.replica, None, named=named)
     elif subtree is None:
         awaiting = {*node.astray.find(), *changed_checks.unanswered(node.replica)}
-        objection = partial(_objection, node, awaiting, Phases(node.replica))
+        objection = partial(_objection, node, awaiting, _Phases(node.replica))
         absent = members.absent(node)
         selection = yield from select(
             node.replica, before_ms, named=named, objection=objection, absent=absent
@@ -91,7 +93,7 @@ def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Com
 
 
 def _objection(
-    node: Node, awaiting: set[WorknodeId], phases: Phases, item: WorknodeId
+    node: Node, awaiting: set[WorknodeId], phases: _Phases, item: WorknodeId
 ) -> Stays | None:
     """Keep what `mesh report` still asks a person to look at, and files that are still wanted."""
     store = node.replica.store
@@ -153,3 +155,32 @@ def spent_tenants(
                 keys.add(item)
         yield
     return keys
+
+
+@define
+class _Phases:
+    """
+    For one pruning: the phases that have no staying task yet, by the subtree of their plan.
+
+    A phase without tasks counts as unfinished, so an automatic plan keeps one of each.
+    """
+
+    replica: Replica
+    _lacking: dict[WorknodeId, set[str]] = field(factory=dict)
+
+    def keeps(self, item: WorknodeId) -> bool:
+        """Return whether *item* is the first task of some phase to be asked about."""
+        store = self.replica.store
+        is_first = False
+        labels = set(map(str, reading.members(self.replica, item, NS_PLAIN, "labels", SET)))
+        if not labels or not is_task(store, item) or is_archived(store, item):
+            return False
+        # A task's own plan stays or goes with all its subtasks.
+        for subtree in (it for it in ancestors_of(store, item) if not is_task(store, it)):
+            if subtree not in self._lacking:
+                plan = plan_at(self.replica, subtree)
+                phases = plan.phases if plan and plan.is_auto else ()
+                self._lacking[subtree] = {phase.name for phase in phases}
+            is_first |= bool(self._lacking[subtree] & labels)
+            self._lacking[subtree] -= labels
+        return is_first

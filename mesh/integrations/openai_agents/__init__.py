@@ -11,8 +11,7 @@ Models and tools are wrapped in place. Copies would miss the agents behind `as_t
 
 | Module | Job |
 | --- | --- |
-| `runner` | The entry points, and the hooks in the configuration |
-| `shared_loop` | The event loop of `run_sync` |
+| `runner` | The entry points, the hooks in the configuration, and the event loop of `run_sync` |
 | `turns` | The run and the request that the calling code belongs to |
 | `models` | Requests as steps, also streamed ones |
 | `meter` | The cost of a request, from the provider's own response |

@@ -21,10 +21,9 @@ Tables:
 Markdown:
 
 - `markdown` splits the text into headings and bullets.
-- `outlines` decides which of those become tasks, folders or descriptions.
+- `outlines` decides which of those become tasks, folders or descriptions, also for `--by-heading`.
 - `checkboxes` reads a task's status from its checkbox.
 - `criteria` finds the checkboxes that are acceptance criteria instead of steps.
-- `headings` makes one task of the steps below a heading, for `--by-heading`.
 
 JSON:
 

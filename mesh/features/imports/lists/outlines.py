@@ -4,20 +4,25 @@ Markdown lists: checkboxes, bullets and headings, including the `tasks.md` of sp
 If any bullet has a checkbox, only those are tasks; otherwise every bullet is. Headings and other
 bullets with tasks below them become folders. All remaining text goes to the description of the
 enclosing item, or to a document if there is none, with a warning if it looks like a task.
+
+With `--by-heading`, the boxes below a heading are steps of one change, and so one task. Each task
+must pass the check alone, which a step such as "write a failing test" cannot.
 """
 
 from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
-from mesh.features.imports.lists import checkboxes, headings
-from mesh.features.imports.lists.criteria import criteria_in, take_criteria
+from mesh.features.imports.lists import checkboxes
+from mesh.features.imports.lists.checkboxes import Box
+from mesh.features.imports.lists.criteria import criteria_in, is_among_criteria, take_criteria
 from mesh.features.imports.lists.markdown import RULE, SPEC_KIT_TASK, STRUCK, Block, Line, lines_of
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_rows import read_table
@@ -37,6 +42,12 @@ _GAP_OR_CODE: Final = re.compile(
     r"\n{3,}|(?P<code>^ *(`{3,}).*?(?:^ *\2|\Z))", re.DOTALL | re.MULTILINE
 )
 
+_NAMED_TASK: Final = re.compile(r"\W*task [a-z]?\d", re.IGNORECASE)
+_PARTIAL_STEP: Final = re.compile(
+    r"failing (?:\w+ ){0,3}test|^\W*(?:step \w+\W+)?(?:commit\b|run\b.{0,40}\b(?:test|fail))",
+    re.IGNORECASE,
+)
+
 
 def read_outline(text: str, *, is_plan: bool = False, by_heading: bool = False) -> ParsedList:
     """
@@ -52,17 +63,17 @@ def read_outline(text: str, *, is_plan: bool = False, by_heading: bool = False) 
     is_by_kiro = checkboxes.is_kiro(text)
     lines = list(lines_of(text, parsed, nests_fences=by_heading))
     blocks = [block for _, block, is_start in lines if block is not None and is_start]
-    whole = headings.task_headings(lines, blocks) if by_heading else {}
+    whole = _task_headings(lines, blocks) if by_heading else {}
     for heading, steps in whole.items():
         statuses = {_task(step, is_by_kiro=is_by_kiro).fields["status"] for step in steps}
-        heading.box = heading.box or headings.box_for(statuses)
+        heading.box = heading.box or _box_for(statuses)
     if is_plan:
         take_criteria(lines, blocks)
         if tests := heading_of_failing_tests(lines, blocks):
             parsed.doubts.append(_cannot_pass(tests))
         elif not by_heading:
             parsed.doubts += _doubts(blocks)
-        headings.absorb_steps(blocks, whole)
+        _absorb_steps(blocks, whole)
     else:
         parsed.likely_criteria = [box.title for _, box in criteria_in(lines)]
     bullets = [block for block in blocks if not block.is_heading or block.box is not None]
@@ -97,14 +108,14 @@ def _doubts(blocks: list[Block]) -> Iterator[str]:
             "the plan has no checkboxes, so every bullet is a task, even a remark; mark the work "
             "with `- [ ]`, or add --by-heading if it has headings such as `Task 1`"
         )
-    elif step := headings.partial_step(blocks):
+    elif step := _partial_step(blocks):
         yield (
             f"each box is a task that must pass the check alone, but {step.title[:60]!r} (line "
             f"{step.line}) looks like a part of one; for one task per heading, add --by-heading"
         )
     elif step := step_of_failing_tests(blocks):
         yield _cannot_pass(step)
-    elif headings.names_tasks(blocks):
+    elif _names_tasks(blocks):
         yield "only boxes are tasks; to make one of each heading such as `Task 1`, add --by-heading"
 
 
@@ -265,3 +276,76 @@ def step_of_failing_tests(blocks: Sequence[Block]) -> Block | None:
 
 def _is_open(block: Block) -> bool:
     return block.box is not None and not block.box.mark
+
+
+def _task_headings(lines: list[Line], blocks: Sequence[Block]) -> dict[Block, list[Block]]:
+    """
+    Return the headings that are tasks, each with the boxes that tell its state. Raises UsageError.
+
+    These are the innermost headings named like "Task 3", and elsewhere the innermost with steps.
+    """
+    criteria = {box: label for label, box in criteria_in(lines)}
+    labels = set(criteria.values())
+    steps = [it for it in blocks if it.box and it not in criteria and it.line not in labels]
+    headings = [it for it in blocks if it.is_heading]
+    named = _innermost([it for it in headings if _NAMED_TASK.match(it.title)])
+    others = (_heading_of(step) for step in steps if named.isdisjoint(step.ancestors()))
+    with_criteria = (_heading_above(box, label) for box, label in criteria.items())
+    tasks = _innermost([*named, *filter(None, others)])
+    if not (tasks or any(with_criteria)):
+        raise UsageError(
+            "no heading of this plan has checkboxes, or a title such as `Task 1`",
+            hint="add either, or leave out --by-heading",
+        )
+    own_steps = _by_ancestor(steps)
+    own_criteria = _by_ancestor(criteria)
+    tasks = {it for it in tasks if not is_among_criteria(it)}
+    return {it: own_steps[it] or own_criteria[it] for it in blocks if it in tasks}
+
+
+def _box_for(statuses: Collection[str]) -> Box:
+    """Return the box of a heading whose steps have these *statuses*."""
+    if not statuses or "pending" in statuses:
+        return Box("")
+    if "blocked" in statuses:
+        return Box(">")
+    return Box("x") if "completed" in statuses else Box("-")
+
+
+def _absorb_steps(blocks: Sequence[Block], tasks: Collection[Block]) -> None:
+    """Turn all that is below the headings *tasks* into their text and criteria."""
+    for block in blocks:
+        for task in filter(tasks.__contains__, block.ancestors()):
+            block.box = None
+            task.criteria += block.criteria
+
+
+def _partial_step(blocks: Sequence[Block]) -> Block | None:
+    """Return a box below a heading that seems to be only a part of a change."""
+    boxes = (it for it in blocks if it.box and not it.is_heading and _heading_of(it))
+    return next((box for box in boxes if _PARTIAL_STEP.search(box.title)), None)
+
+
+def _names_tasks(blocks: Sequence[Block]) -> bool:
+    """Whether a heading is named like a task, and is none."""
+    return any(it.is_heading and not it.box and _NAMED_TASK.match(it.title) for it in blocks)
+
+
+def _heading_of(block: Block) -> Block | None:
+    return next((it for it in (block, *block.ancestors()) if it.is_heading), None)
+
+
+def _heading_above(block: Block, line: int) -> Block | None:
+    return next((it for it in block.ancestors() if it.is_heading and it.line < line), None)
+
+
+def _innermost(headings: Sequence[Block]) -> set[Block]:
+    return set(headings) - {above for heading in headings for above in heading.ancestors()}
+
+
+def _by_ancestor(blocks: Iterable[Block]) -> defaultdict[Block, list[Block]]:
+    found = defaultdict(list)
+    for block in blocks:
+        for above in block.ancestors():
+            found[above].append(block)
+    return found

@@ -10,8 +10,7 @@ or a revocation also reports the work that it does not stop.
   `--from` and `--resume` of `redrive`, and `requeueing` requeues one task.
 - `cancelled_tasks` lets a task keep its steps when `reopen` or `update` undoes its cancellation.
 - `dependencies` adds, removes and waives dependencies, and lists what prerequisites have produced.
-- `pause` pauses and resumes a subtree.
-- `brake` reports what `mesh pause --now` stops, what goes on, and which machines may not know.
+- `pause` pauses and resumes a subtree, and reports what `--now` stops and what goes on.
 - `revoked_tasks` lists the open tasks that a revoked member wrote, and pauses them on request.
 - `unattended` makes a project unattended, and says what will still wait for someone.
 """

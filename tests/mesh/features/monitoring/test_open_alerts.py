@@ -9,7 +9,7 @@ import pytest
 from mesh.core.errors import MeshError, StorageError
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.monitoring.open_alerts import FILE, read_open_alerts, write_open_alerts
+from mesh.features.monitoring.monitor import OPEN_ALERTS_FILE, read_open_alerts, write_open_alerts
 from mesh.storage.sqlite import SqliteStore
 from mesh.testing import Cluster
 
@@ -45,7 +45,7 @@ def test_a_problem_that_outlasts_a_restart_is_raised_again_and_ends_once(tmp_pat
 
 @pytest.mark.parametrize("content", [b"", b'[["storage", ', b"7", b"[7, [1]]", b"\xff"])
 def test_a_damaged_file_holds_no_alert(tmp_path, content):
-    (tmp_path / FILE).write_bytes(content)
+    (tmp_path / OPEN_ALERTS_FILE).write_bytes(content)
     assert read_open_alerts(tmp_path) == {}
 
 
