@@ -19,9 +19,9 @@ One turn:
 - `turn_runner` carries out the steps.
 - `vetting` decides what may be merged, and replays a change whose base has left the target.
 - `protection` holds a delivery for a person.
-- `merge` merges and checks, and `predictions` shares predicted merges between turns.
-- `target` runs the check on the target alone. `outcomes` remembers recent checks, to tell a changed
-  environment from a broken target.
+- `merge` merges and checks. It remembers recent checks, to tell a changed environment from a broken
+  target. `predictions` shares predicted merges between turns.
+- `target` runs the check on the target alone.
 - `route` defines where a checked merge goes, and `push` is the route straight to the target.
 
 Changes that could weaken the check:

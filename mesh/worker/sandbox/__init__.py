@@ -13,13 +13,12 @@ A `Sandbox` applies this machine's `Policy`. For each command it opens a cell th
     network   none, except listed hosts through a proxy in the worker        `hosts`, `proxy`
 
 `bubblewrap` enforces that. `wrapper` hands the same socket and the paths to another tool, and
-`srt` to sandbox-runtime. `start_test` tries the result before a task is claimed.
+`srt` to sandbox-runtime. `setup` tries the result before a task is claimed.
 
 The other files, by subject:
 
 - Starting: `policy` has the clone's settings, and `setup` builds the sandbox from them. `sandbox`
-  has what the three ways to confine a command share. `remedies` says what to do if bubblewrap does
-  not start.
+  has what the three ways to confine a command share.
 - Files: `visibility` decides which paths and variables a command gets. `installations` finds what
   the programs on PATH need, and `layout` a worktree's git data.
 - Logins: `errands` runs an agent's own program for a request about the user's account.

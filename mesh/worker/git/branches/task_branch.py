@@ -7,17 +7,17 @@ Nothing here discards work. What cannot go on the task's branch is kept on a bra
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from attrs import define, evolve, field, frozen
+from attrs import asdict, define, evolve, field, frozen
 
 from mesh.core.branches import COMMITTED_NOTE, saved_branch, stash_prefix
 from mesh.worker.confinement import is_confined
 from mesh.worker.git.branches import completeness, conflicts
-from mesh.worker.git.branches.change import Change
+from mesh.worker.git.branches.change import AUTHORSHIP, Change
 from mesh.worker.git.branches.conflicts import Unmerged
-from mesh.worker.git.branches.opening import Opening
 from mesh.worker.git.clones import references
 from mesh.worker.git.clones.process import GitError
 from mesh.worker.git.clones.repository import Repository
@@ -30,6 +30,65 @@ from mesh.worker.shell import mask
 #: `CONTINUED/BRANCH` is the earlier work that the branch was last built from. Having been replayed
 #: or rebased, the branch may replace that work on the server.
 CONTINUED: Final = "refs/mesh/continued"
+
+_OPENING_FILE: Final = "mesh-opening.json"
+#: Unpublished commits named in one message.
+_COMMITS_MAX: Final = 3
+
+
+@frozen
+class Opening:
+    """
+    What was there before the command, and so is not its work. It outlives a worker that is killed.
+
+    Attributes:
+        commit: The tip of the task's branch, after the worker's merges.
+        branches: The user's own branches.
+        modified: The submodules that the set-up command has changed.
+    """
+
+    commit: str
+    branches: list[str]
+    modified: list[str]
+
+    @classmethod
+    def read(cls, worktree: Worktree) -> Opening | None:
+        directory = worktree.git_directory()
+        if directory is None:
+            return None
+        try:
+            return cls(**json.loads((directory / _OPENING_FILE).read_text()))
+        except OSError, ValueError, TypeError:
+            return None
+
+    def write(self, worktree: Worktree) -> None:
+        if (directory := worktree.git_directory()) is not None:
+            (directory / _OPENING_FILE).write_text(json.dumps(asdict(self)))
+
+    def borrowed(self, worktree: Worktree, commit: str) -> list[str]:
+        """Return a few of the user's unpublished commits that the command put into *commit*."""
+        repository = worktree.repository
+
+        def unpublished(*tips: str) -> dict[str, str]:
+            """Return the authorship of each commit."""
+            listing = ("--stdin", f"--format={AUTHORSHIP}", "--not", "--remotes", self.commit, "--")
+            wanted = "".join(f"{tip}\n" for tip in tips)
+            lines = repository.git("rev-list", *listing, stdin=wanted).split("\n")
+            return {
+                head[len("commit ") :]: line
+                for head, line in zip(lines[::2], lines[1::2], strict=False)
+            }
+
+        if commit == self.commit:
+            return []
+        tips = repository.references("refs/heads/")
+        if not (users := unpublished(*(tips[name] for name in self.branches if name in tips))):
+            return []
+        made = worktree.commits_made()
+        authored = set(unpublished(commit).values())
+        return [
+            found for found, author in users.items() if author in authored and found not in made
+        ][:_COMMITS_MAX]
 
 
 def one_line(title: str) -> str:

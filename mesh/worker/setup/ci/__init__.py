@@ -7,8 +7,8 @@ change and does the same outside CI.
 Each reader lists the keys and conditions that it understands. Any other one may decide whether a
 step runs, or what it does, so that step gets an `Omission`.
 
-`model` defines a step, and `documents` loads YAML within limits. `github` reads workflows, for
-which `events` decides whether every change to the target starts them. `gitlab` reads GitLab's jobs.
+`model` defines a step, and `documents` loads YAML within limits. `github` reads workflows, and
+decides whether every change to the target starts them. `gitlab` reads GitLab's jobs.
 """
 
 from __future__ import annotations

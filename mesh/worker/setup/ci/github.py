@@ -5,14 +5,15 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from attrs import define, field
 
 from mesh.worker.git.clones.committed_files import Files, table
-from mesh.worker.setup.ci import events, model
+from mesh.worker.setup.ci import model
 from mesh.worker.setup.ci.documents import Unreadable, items, load
-from mesh.worker.setup.ci.model import Ci, Step
+from mesh.worker.setup.ci.model import NOT_ON_CHANGES, Ci, Step, condition, decisive, unknown_keys
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 
 _Entry = Mapping[str, Any]
@@ -43,6 +44,15 @@ _ACTIONS: Final = {
 _SECRET: Final = re.compile(r"\$\{\{[^{}]*\b(secrets[.\[]|github\.token\b)")
 _OTHER_SYSTEM: Final = re.compile(r"(?i)\b(windows|macos)")
 
+_BEFORE_MERGE: Final = ("pull_request", "merge_group")
+#: These follow a change, but get the target's code and the repository's secrets.
+_INDIRECT_EVENTS: Final = ("pull_request_target", "workflow_run")
+_EVENT_FILTERS: Final = frozenset(
+    {"branches", "branches-ignore", "tags", "tags-ignore", "paths", "paths-ignore", "types"}
+)
+#: Stands for the branch of a pull request.
+_ANY_BRANCH: Final = "some-change"
+
 
 def read(ci: Ci, files: Files, target: str) -> None:
     workflows: dict[str, _Entry] = {}
@@ -51,11 +61,11 @@ def read(ci: Ci, files: Files, target: str) -> None:
             workflows[path] = load(files.text(path))
         except Unreadable as error:
             ci.note_unread(posixpath.basename(path), str(error))
-    starts = {path: events.events_of(workflow) for path, workflow in workflows.items()}
+    starts = {path: _events_of(workflow) for path, workflow in workflows.items()}
     has_pulls = any("pull_request" in names for names in starts.values())
     reader = _Reader(ci, workflows)
     for path in workflows:
-        reader.start(path, events.omission_of(starts[path], target, has_pulls=has_pulls))
+        reader.start(path, _omission_of_events(starts[path], target, has_pulls=has_pulls))
     for path, omission in reader.started.items():
         if omission == model.NOT_ON_CHANGES:
             ci.skipped[posixpath.basename(path)] = model.NOT_ON_CHANGES
@@ -214,3 +224,60 @@ def _effects_on_later_steps(step: _Entry) -> Iterator[Omission]:
             # An expression usually names the change itself.
             if "path" not in inputs and key in inputs and "$" not in str(inputs[key]):
                 yield Omission(Reason.NOT_PLAIN, f"its job checks out {quoted(inputs[key])}")
+
+
+def _events_of(workflow: Mapping[str, Any]) -> Mapping[str, Any]:
+    return table(workflow, "on") or dict.fromkeys(map(str, items(workflow.get("on"))))
+
+
+def _omission_of_events(
+    events: Mapping[str, Any], target: str, *, has_pulls: bool
+) -> Omission | None:
+    """
+    Return None if one of *events* occurs for every change.
+
+    If the repository *has_pulls*, workflows for pull requests, then what runs only on the target
+    comes after the change was accepted.
+    """
+    found = [condition("on", name) for name in _INDIRECT_EVENTS if name in events]
+    for name in filter(events.__contains__, (*_BEFORE_MERGE, "push")):
+        filters = table(events, name)
+        if name == "push" and _has_branch(filters, _ANY_BRANCH):
+            omission = decisive(*_restrictions(filters))
+        elif not _has_branch(filters, target):
+            omission = NOT_ON_CHANGES
+        elif name == "push" and has_pulls:
+            omission = condition("on", f"push to {target}")
+        else:
+            omission = decisive(*_restrictions(filters))
+        if omission is None:
+            return None
+        found.append(omission)
+    return min(found, key=lambda omission: omission.rank, default=NOT_ON_CHANGES)
+
+
+def _has_branch(filters: Mapping[str, Any], branch: str) -> bool:
+    if filters.get("branches"):
+        return _matches_branch(filters["branches"], branch)
+    if "branches-ignore" in filters:
+        return not _matches_branch(filters["branches-ignore"], branch)
+    return filters.keys().isdisjoint({"tags", "tags-ignore"})
+
+
+def _matches_branch(patterns: object, branch: str) -> bool:
+    """The last pattern that matches decides."""
+    for pattern in map(str, reversed(items(patterns))):
+        # `+` repeats a character, as in `v[0-9]+`.
+        if fnmatchcase(branch, pattern.removeprefix("!").replace("+", "*")):
+            return not pattern.startswith("!")
+    return False
+
+
+def _restrictions(filters: Mapping[str, Any]) -> Iterator[Omission]:
+    types = list(map(str, items(filters.get("types"))))
+    if types and {"synchronize", "checks_requested"}.isdisjoint(types):
+        yield condition("types", ", ".join(types))
+    paths = list(map(str, items(filters.get("paths"))))
+    if paths and "**" not in paths:
+        yield condition("paths", ", ".join(paths))
+    yield from unknown_keys(filters, _EVENT_FILTERS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.worker.sandbox.remedies import remedy
+from mesh.worker.sandbox.bubblewrap import remedy
 
 UBUNTU = {"proc/sys/kernel/apparmor_restrict_unprivileged_userns": "1"}
 REFUSED = "bwrap: No permissions to create new namespace, likely because the kernel does not allow"
