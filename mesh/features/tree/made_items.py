@@ -12,7 +12,7 @@ from mesh.operations.context import Context
 from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.resumption.made_tasks import (
     FIRST_ERA,
-    Call,
+    Making,
     awaiting_writes,
     mapping_writes,
     note_writes,
@@ -53,13 +53,13 @@ async def note_made(context: Context, task: WorknodeId, items: Iterable[Worknode
 
 
 async def note_mapped(
-    context: Context, task: WorknodeId, items: list[WorknodeId], era: str, call: Call | None
+    context: Context, task: WorknodeId, items: list[WorknodeId], era: str, making: Making | None
 ) -> None:
     """Like `note_made`, for the children of a map of *task*."""
     store = context.node.replica.store
     outside = _outside(store, task, items)
     record = store.worknodes.get(task)
-    if record is not None and (writes := mapping_writes(record, task, outside, era, call)):
+    if record is not None and (writes := mapping_writes(record, task, outside, era, making)):
         await context.submit(writes)
 
 
@@ -74,12 +74,12 @@ async def note_awaited(context: Context, task: WorknodeId, items: list[WorknodeI
 
 
 async def note_submitted(
-    context: Context, task: WorknodeId, items: list[WorknodeId], call: Call | None
+    context: Context, task: WorknodeId, items: list[WorknodeId], making: Making | None
 ) -> None:
     """Like `note_made`, for the tasks that a fresh start of *task* would submit again."""
     replica = context.node.replica
     is_afresh = fresh_start_hlc(replica.store, task) != 0
     era = continued_line(replica, task, ()).era_of_children if is_afresh else FIRST_ERA
-    if writes := submission_writes(replica.store.worknodes[task], task, items, era, call):
+    if writes := submission_writes(replica.store.worknodes[task], task, items, era, making):
         with suppress(Denied):
             await context.submit(writes)

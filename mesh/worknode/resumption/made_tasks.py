@@ -2,7 +2,7 @@
 The items that a task's runs have created under a key, and will look for again.
 
 The task names each in a hidden register. A keeper prunes no item that a staying one names. The
-registers of children have the era of their steps, and the `Call` that has asked for them. So a
+registers of children have the era of their steps, and the `Making` that has asked for them. So a
 child has another register for each other list of inputs that it was in.
 """
 
@@ -35,7 +35,7 @@ _HAS_MAPPED: Final = "_has_mapped"
 WAITING_ATTEMPT: Final = "_waiting_attempt"
 
 
-class Call(NamedTuple):
+class Making(NamedTuple):
     """A step that makes children: its *place* in the handler, and a digest of its *inputs*."""
 
     place: str
@@ -48,23 +48,23 @@ def note_writes(record: Worknode, task: WorknodeId, items: Iterable[WorknodeId])
 
 
 def mapping_writes(
-    record: Worknode, task: WorknodeId, items: Iterable[WorknodeId], era: str, call: Call | None
+    record: Worknode, task: WorknodeId, items: Iterable[WorknodeId], era: str, making: Making | None
 ) -> list[Write]:
     """Return the writes that name *items* as children of `task.map`."""
     mark = SetRegister(task, NS_PLAIN, _HAS_MAPPED, True)
-    return _unwritten(record, [*_naming(task, _MAPPED + _origin(era, call), items), mark])
+    return _unwritten(record, [*_naming(task, _MAPPED + _origin(era, making), items), mark])
 
 
 def submission_writes(
-    record: Worknode, task: WorknodeId, items: Iterable[WorknodeId], era: str, call: Call | None
+    record: Worknode, task: WorknodeId, items: Iterable[WorknodeId], era: str, making: Making | None
 ) -> list[Write]:
     """Return the writes that name *items*, which a run has submitted without a key."""
-    return _unwritten(record, _naming(task, _MADE + _origin(era, call), items))
+    return _unwritten(record, _naming(task, _MADE + _origin(era, making), items))
 
 
-def _origin(era: str, call: Call | None) -> str:
-    """A worker of 0.11.0 names no call."""
-    return ":".join((era, *(call or ()), ""))
+def _origin(era: str, making: Making | None) -> str:
+    """A worker of 0.11.0 names no making."""
+    return ":".join((era, *(making or ()), ""))
 
 
 def _naming(task: WorknodeId, prefix: str, items: Iterable[WorknodeId]) -> list[SetRegister]:
@@ -75,24 +75,24 @@ def _unwritten(record: Worknode, writes: list[SetRegister]) -> list[Write]:
     return [write for write in writes if (NS_PLAIN, write.name, REGISTER) not in record.cells]
 
 
-def made_by_era(record: Worknode) -> dict[str, dict[WorknodeId, set[Call]]]:
-    """Return all that a task's runs have created under a key, with the calls, by their era."""
-    found: dict[str, dict[WorknodeId, set[Call]]] = {}
+def made_by_era(record: Worknode) -> dict[str, dict[WorknodeId, set[Making]]]:
+    """Return all that a task's runs have created under a key, with the makings, by their era."""
+    found: dict[str, dict[WorknodeId, set[Making]]] = {}
     for (_, name, _), cell in record.cells.items():
         is_note = name.startswith((_MADE, _MAPPED))
         if is_note and isinstance(cell, RegisterCell) and (item := node_of(cell.value)):
-            era, *call = name.split(":")[1:-1] or [FIRST_ERA]
-            calls = found.setdefault(era, {}).setdefault(item, set())
-            if len(call) == len(Call._fields):
-                calls.add(Call(*call))
+            era, *making = name.split(":")[1:-1] or [FIRST_ERA]
+            makings = found.setdefault(era, {}).setdefault(item, set())
+            if len(making) == len(Making._fields):
+                makings.add(Making(*making))
     return found
 
 
-def has_changed_call(record: Worknode) -> bool:
+def has_changed_making(record: Worknode) -> bool:
     """Whether runs of a task have passed different inputs at one place. Reads only names."""
     names = (name for _, name, _ in record.cells if name.startswith((_MADE, _MAPPED)))
-    calls = {name.rpartition(":")[0] for name in names}
-    return len(calls) > len({call.rpartition(":")[0] for call in calls})
+    makings = {name.rpartition(":")[0] for name in names}
+    return len(makings) > len({making.rpartition(":")[0] for making in makings})
 
 
 def link_write(child: WorknodeId, maker: WorknodeId) -> Write:

@@ -12,10 +12,11 @@ belong to one start, so a monthly loop has no rivals.
 
 - In each rival brood, a child's counterparts are those with its handler and input. If there is
   none, they are those with its handler whose inputs its own brood lacks.
-- Two runs of one start may pass different inputs at one place, after a crash or in a split. The
-  children of that place which no call had together are *contested*. A contested child and a sibling
-  with its handler are *alternatives*, unless a call had both: a loop may have changed its order.
-  Alternatives are counterparts, and each stands for the other in a rival brood.
+- Two runs of one start may pass different inputs at one place, after a crash or in a split. Each
+  list of inputs at a place is a *making*. The children of that place which no making had together
+  are *contested*. A contested child and a sibling with its handler are *alternatives*, unless a
+  making had both: a loop may have changed its order. Alternatives are counterparts, and each stands
+  for the other in a rival brood.
 - A hook's counterparts are the other hooks that have begun for its task, or for a counterpart of
   that task.
 
@@ -35,8 +36,8 @@ from mesh.core.step_keys import is_derived_key
 from mesh.worknode.items.declared import begun_hooks, handler_of, task_of_hook
 from mesh.worknode.lookup.reading import Readable
 from mesh.worknode.resumption.made_tasks import (
-    Call,
-    has_changed_call,
+    Making,
+    has_changed_making,
     known_maker,
     linked_maker,
     made_by_era,
@@ -75,7 +76,7 @@ class _Brood:
 
     maker: WorknodeId
     start: tuple[WorknodeId, str]
-    calls: dict[WorknodeId, set[Call]]
+    makings: dict[WorknodeId, set[Making]]
     contested: list[WorknodeId]
     works: dict[WorknodeId, _Work] = field(factory=dict)
     children: dict[_Work, list[WorknodeId]] = field(factory=dict)
@@ -88,21 +89,21 @@ class _Brood:
         if not (children and self.contested):
             return []
         handlers = {self.works[it].handler for it in children}
-        shared = set.intersection(*(self.calls[it] for it in children))
+        shared = set.intersection(*(self.makings[it] for it in children))
         siblings = self.contested if set(children).isdisjoint(self.contested) else self.works
         return [
             it
             for it in siblings
             if it in self.works and self.works[it].handler in handlers
-            if shared.isdisjoint(self.calls[it])
+            if shared.isdisjoint(self.makings[it])
         ]
 
 
-def _contested(calls: dict[WorknodeId, set[Call]]) -> list[WorknodeId]:
-    places: dict[str, dict[frozenset[Call], list[WorknodeId]]] = {}
-    for child, its_calls in calls.items():
-        for place in {it.place for it in its_calls}:
-            places.setdefault(place, {}).setdefault(frozenset(its_calls), []).append(child)
+def _contested(makings: dict[WorknodeId, set[Making]]) -> list[WorknodeId]:
+    places: dict[str, dict[frozenset[Making], list[WorknodeId]]] = {}
+    for child, its_makings in makings.items():
+        for place in {it.place for it in its_makings}:
+            places.setdefault(place, {}).setdefault(frozenset(its_makings), []).append(child)
     found: set[WorknodeId] = set()
     for groups in places.values():
         for one, other in combinations(groups, 2):
@@ -144,7 +145,7 @@ class Counterparts:
 
     _facts: dict[WorknodeId, _Facts] = field(factory=dict)
     _broods: dict[WorknodeId, list[_Brood]] = field(factory=dict)
-    _has_changed_call: dict[WorknodeId, bool] = field(factory=dict)
+    _has_changed_making: dict[WorknodeId, bool] = field(factory=dict)
     _feed: ChangeFeed | None = None
 
     def of(self, replica: Readable, address: WorknodeId) -> list[WorknodeId]:
@@ -197,7 +198,7 @@ class Counterparts:
 
     def _follow(self, store: Store) -> None:
         self._feed = self._feed or ChangeFeed()
-        caches = self._facts, self._broods, self._has_changed_call
+        caches = self._facts, self._broods, self._has_changed_making
         is_stale = self._feed.attach(store) or sum(len(it) for it in caches) > _REMEMBERED_MAX
         for cache in caches:
             if is_stale:
@@ -241,9 +242,9 @@ class Counterparts:
         if len(store.task_state(maker).claims) <= 1:
             return False
         self._follow(store)
-        if maker not in self._has_changed_call:
-            self._has_changed_call[maker] = has_changed_call(store.worknodes[maker])
-        return self._has_changed_call[maker]
+        if maker not in self._has_changed_making:
+            self._has_changed_making[maker] = has_changed_making(store.worknodes[maker])
+        return self._has_changed_making[maker]
 
     def _broods_below(self, replica: Readable, addresses: list[WorknodeId]) -> Iterator[_Brood]:
         """Yield the broods of these tasks, and of their parts of all eras."""
@@ -262,7 +263,7 @@ class Counterparts:
         return self._broods[maker]
 
     def _brood(
-        self, replica: Readable, maker: WorknodeId, era: str, made: dict[WorknodeId, set[Call]]
+        self, replica: Readable, maker: WorknodeId, era: str, made: dict[WorknodeId, set[Making]]
     ) -> _Brood:
         store = replica.store
         if (part := part_of(store, maker)) is None:
