@@ -357,3 +357,20 @@ def test_a_tasks_own_fields_may_have_the_names_of_the_new_keys(shop):
     assert m.result(plain) == ["mine", None]
     assert sell.run(m, None, set=own) == own
     assert m.list(handler="mine") == []
+
+
+def test_only_the_children_of_a_map_have_an_index_in_their_titles(shop):
+    pack = shop.app.handler(name="pack")(lambda task, number: number)
+
+    @shop.app.handler
+    def outer(task: mesh.BlockingTask) -> None:
+        pack.run(task, 1)
+        pack.run(task, None)
+        pack.map(task, [2])
+
+    shop.serve()
+    outer.run(shop.m, None)
+    pack.run(shop.m, 3)
+
+    titles = {it.title for it in shop.m.list(handler="pack")}
+    assert titles == {"pack 1", "pack", "pack 0: 2", "pack 3"}

@@ -225,7 +225,7 @@ class Submission:
         inputs = [self._packed(value)]
         key_of = self._given_keys(is_single=True)
         if isinstance(by, ClaimedTask):
-            gather = self._as_step(by, inputs, key_of, return_exceptions=False)
+            gather = self._as_step(by, inputs, key_of, return_exceptions=False, is_single=True)
 
             async def only_result() -> Any:
                 return (await gather())[0]
@@ -270,6 +270,7 @@ class Submission:
         key_of: _KeyOf | None,
         *,
         return_exceptions: bool,
+        is_single: bool = False,
     ) -> Callable[[], Awaitable[list[Any]]]:
         children = Children(
             [it.plain for it in inputs],
@@ -279,6 +280,7 @@ class Submission:
             key_of=key_of,
             details=[it.details for it in inputs],
             typed=partial(typed_result, self._handler),
+            is_single=is_single,
         )
         return by._mapping_to(self._step_name, children)  # noqa: SLF001 - hidden only from programs
 

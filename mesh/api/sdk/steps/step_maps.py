@@ -41,6 +41,7 @@ class Children:
         key_of: Gives each task a key of the program's own, from its input as JSON.
         details: Those of typed inputs, by position.
         typed: Gives a result its type, from its JSON value and its details.
+        is_single: Whether this is the one child of a handler's `run`.
     """
 
     inputs: list[Any]
@@ -50,6 +51,7 @@ class Children:
     key_of: Callable[[str], str] | None = None
     details: Sequence[str] = ()
     typed: _Typed | None = None
+    is_single: bool = False
 
 
 def with_types(results: list[Any], details: Iterable[str], typed: _Typed) -> list[Any]:
@@ -142,6 +144,7 @@ class Maps:
             # map of 0.6.0, whose tasks it only removes together.
             key_of=children.key_of or keys_by_value(CHILD_KEY + place),
             details=children.details,
+            is_single=children.is_single,
         )
 
     @asynccontextmanager
