@@ -47,11 +47,13 @@ async def worker_warnings(context: Context, *, expects_worker: bool) -> list[str
     untaken: defaultdict[str, list[WorknodeId]] = defaultdict(list)
     reasons: dict[str, str] = {}
     for task in list(islice(node.tasks.search.ready(node.now().wall_ms), _LOOKED_AT_MAX)):
-        found = waits.of(task) if context.can_see(task) else None
+        lacks_worker = expects_worker and waits.lacks_worker(task)
+        may_be_named = context.can_see(task) and (lacks_worker or waits.needs_taker(task))
+        found = waits.of(task) if may_be_named else None
         if found and (wait := found.wait)["code"] in UNTAKEN and wait["needs_person"]:
             code = wait["code"]
             why = f"{wait['message']}; see mesh report"
-        elif found and expects_worker and waits.lacks_worker(task):
+        elif found and lacks_worker:
             code = "no_worker"
             why = f"no worker is running for its project; {UNTAKEN[code][1]}"
         else:

@@ -34,6 +34,7 @@ from mesh.features.reporting.waiting.late_writes import LATE, stub_wait
 from mesh.features.reporting.waiting.unknown_calls import is_undone
 from mesh.features.reporting.waiting.untaken import (
     UNTAKEN,
+    Untaken,
     file_away,
     restart_hint,
     unserved_swarm,
@@ -307,6 +308,11 @@ class Waits:
         is_on_their_side = len(heard_hosts(node, hosts)) >= hosts.majority
         return is_on_their_side and not works_in(node, node.node_key, task)
 
+    def needs_taker(self, task: WorknodeId) -> bool:
+        """Whether a person must find a worker for a ready task, unless `of` finds another wait."""
+        found = self._why_untaken(self._context.node.tasks.current(task))
+        return found is not None and found.needs_person
+
     def lacks_worker(self, task: WorknodeId) -> bool:
         """Whether no worker runs for a ready task's linked project, however briefly."""
         found = untaken(self._context, self._takers, task)
@@ -402,10 +408,13 @@ class Waits:
             hint = f"{view['name']} has a share: {view['hint']}; or {hint}"
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
 
-    def _untaken(self, task: WorknodeId) -> Found | None:
+    def _why_untaken(self, task: WorknodeId) -> Untaken | None:
         away = filter(None, map(self._file_away, lineage(self._replica.store, task)))
+        return next(away, None) or untaken(self._context, self._takers, task)
+
+    def _untaken(self, task: WorknodeId) -> Found | None:
         special = self._special(task)
-        found = next(away, None) or untaken(self._context, self._takers, task)
+        found = self._why_untaken(task)
         if special and found is None and self._takers.has_taker(task):
             return _served(special)
         if found is None or is_settling(self._context, task):
