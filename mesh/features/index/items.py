@@ -31,7 +31,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.backlog.task import Row, row_of
 from mesh.worknode.items.schema import Kind
 from mesh.worknode.items.view import Views, kind_of, status_of
-from mesh.worknode.lifecycle.delivery import LAND, LANDED
+from mesh.worknode.lifecycle.delivery import LAND, LANDED, PULL_RECORD
 from mesh.worknode.lifecycle.duplicates import Duplication, duplication
 from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
@@ -194,6 +194,8 @@ class Item:
     has_dependencies: bool = False
     #: Whether its work is to land on a branch.
     has_target: bool = False
+    #: Whether it has ever had a pull request.
+    is_proposed: bool = False
     #: For landed work, the `commit_key` of the target's commit and of the task's own.
     commit_keys: tuple[int | None, int | None] = (None, None)
     actors: list[Actor] = field(factory=list)
@@ -354,6 +356,7 @@ class ItemReader:
         )
         item.batch = batch.key if (batch := batch_of(replica, task)) else None
         item.has_target = (NS_PLAIN, LAND, REGISTER) in reader.cells
+        item.is_proposed = (NS_PLAIN, PULL_RECORD, REGISTER) in reader.cells
         if (NS_PLAIN, LANDED, REGISTER) in reader.cells:
             landing = history_of(store, task).landing
             item.commit_keys = commit_key(landing.get("commit")), commit_key(landing.get("merged"))

@@ -40,6 +40,7 @@ _TABLES: Final = f"""
         is_internal INTEGER NOT NULL,
         has_dependencies INTEGER NOT NULL,
         has_target INTEGER NOT NULL,
+        is_proposed INTEGER NOT NULL,
         landed_key INTEGER,
         merged_key INTEGER,
         is_duplicated INTEGER NOT NULL,
@@ -83,7 +84,7 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 29)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 30)})"
 
 
 def schema() -> list[str]:
@@ -298,6 +299,7 @@ class Tables:
             item.is_internal,
             item.has_dependencies,
             item.has_target,
+            item.is_proposed,
             *item.commit_keys,
             item.duplication is not None,
             item.priority,

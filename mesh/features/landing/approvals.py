@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TypedDict
 
 from capability.ids import WorknodeId
-from mesh.features.index.subtrees import WITH_TARGET, descendants
+from mesh.features.index.spent import parameters
+from mesh.features.index.subtrees import WITH_TARGET, Where, descendants
 from mesh.features.landing.pull_requests import pull_request_of
 from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import (
@@ -44,15 +45,14 @@ class Approvals(TypedDict):
 
 
 async def show(context: Context, args: LandingApprovalsArgs) -> Approvals:
-    """Cost: O(tasks that land). It is needed only when the file has changed."""
+    """Cost: a scan of the index, the named tasks, and those with a pull request."""
     replica = context.node.replica
     slices = TimeSlices(context.node)
     found = Approvals(commits=[], proposed=[])
     named = set(map(id_bytes, args["tasks"]))
-    for _, task_id in await descendants(context.node, replica.store.root, WITH_TARGET):
+    where = WITH_TARGET & Where(f"is_proposed OR id IN ({parameters(named)})", tuple(named))
+    for _, task_id in await descendants(context.node, replica.store.root, where):
         await slices.next()
-        if task_id not in named and pull_request_of(replica, task_id) is None:
-            continue
         target = target_of(replica, task_id) if context.can_see(task_id) else None
         if target is None or not is_same_repository(target["repository"], args["repository"]):
             continue

@@ -17,7 +17,6 @@ from mesh.features.landing.credits import has_command_output
 from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import (
-    RECORD,
     IssueLink,
     PullRequestRecord,
     is_proposed,
@@ -54,7 +53,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_BATCH, TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode.items.resolve import by_prefix, resolve
-from mesh.worknode.lifecycle.delivery import DELIVERED
+from mesh.worknode.lifecycle.delivery import DELIVERED, PULL_RECORD
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.stage import Stage
@@ -245,7 +244,7 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
     tree = require_commit(args["tree"]) if args["tree"] else ""
     document = named.document if named else proposed
     landed = {**landing, FORGE_TREE: tree}
-    carrier = mapping_at(replica, task_id, RECORD).get("carrier")
+    carrier = mapping_at(replica, task_id, PULL_RECORD).get("carrier")
     await record_landing(
         context, task_id, document, landed, *writes, number=stored["number"], carrier=carrier
     )

@@ -19,11 +19,10 @@ from mesh.features.landing.records import commit_in, mapping_at, text_in, texts_
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.deliveries import Delivery
-from mesh.worknode.lifecycle.delivery import reopened_hlc
+from mesh.worknode.lifecycle.delivery import PULL_RECORD, reopened_hlc
 from mesh.worknode.syntax.text import Json, from_json
 
 ISSUE: Final = "_issue"
-RECORD: Final = "_pull_request"
 _URL: Final = re.compile(r"https?://[!-~]{1,2000}")
 
 
@@ -108,7 +107,7 @@ class IssueLink(TypedDict):
 
 def _stored(replica: Replica, task_id: WorknodeId) -> Mapping[str, Json]:
     """Return the record, unless the task was completed and reopened after it."""
-    stored = mapping_at(replica, task_id, RECORD)
+    stored = mapping_at(replica, task_id, PULL_RECORD)
     is_current = stored and stored.get("round") == reopened_hlc(replica.store.task_state(task_id))
     return stored if is_current else {}
 
@@ -179,7 +178,7 @@ def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Js
         value["head_at_ms"] = now_ms
     if value.get("has_turn") and not stored.get("has_turn"):
         value["turn_at_ms"] = now_ms
-    return SetRegister(task_id, NS_PLAIN, RECORD, from_json(value))
+    return SetRegister(task_id, NS_PLAIN, PULL_RECORD, from_json(value))
 
 
 def is_proposed(replica: Replica, task_id: WorknodeId, delivery: Delivery | None) -> bool:

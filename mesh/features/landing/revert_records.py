@@ -8,7 +8,6 @@ from typing import TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
-from mesh.features.landing.pull_requests import RECORD
 from mesh.features.landing.records import (
     FORGE_TREE,
     commit_in,
@@ -20,7 +19,7 @@ from mesh.features.landing.records import (
 from mesh.features.tasks.claiming.eligibility import REVERT
 from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.replica.replica import Replica
-from mesh.worknode.lifecycle.delivery import LAND
+from mesh.worknode.lifecycle.delivery import LAND, PULL_RECORD
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import Json, node_of
@@ -94,7 +93,7 @@ def merges_of(replica: Replica, task: WorknodeId) -> list[dict[str, Json]]:
         target = named.target if named else mapping_at(replica, task, LAND)
         number = target.get("round", 0) if isinstance(target, dict) else 0
         if fact.is_legacy:
-            stored = mapping_at(replica, task, RECORD)
+            stored = mapping_at(replica, task, PULL_RECORD)
             pull = stored if stored.get("round") == number else {"number": stored.get("number", 0)}
         pushed = (it for it in history.deliveries.values() if it.commit == landing["merged"])
         if (delivery := next(pushed, named)) and delivery.document.get("bases"):

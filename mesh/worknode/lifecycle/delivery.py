@@ -11,6 +11,8 @@ DELIVERED: Final = "delivered"
 RESULT: Final = "_result"
 LAND: Final = "_land"
 LANDED: Final = "_landed"
+#: A plain register: what the lander knows of the task's pull request.
+PULL_RECORD: Final = "_pull_request"
 #: Plain registers: the latest hold, and the question that an agent asked instead of delivering.
 HOLD: Final = "_hold"
 QUESTION: Final = "_question"

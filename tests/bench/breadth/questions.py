@@ -164,7 +164,7 @@ one landing_target {"branch": "main", "repository": "{repository}"}
 one landing_reverts {"branch": "main", "repository": "{repository}"}
 one landing_last {"branch": "main", "repository": "{repository}"}
 one pull_request_tasks {"repository": "{repository}"}
-all landing_approvals {"path": "README.md", "repository": "{repository}"}
+one landing_approvals {"path": "README.md", "tasks": ["{landed}"], "repository": "{repository}"}
 all causes {}
 all health {}
 all board {}
