@@ -1,5 +1,5 @@
 """
-Texts in a node's status by which `mesh status` and `mesh doctor` recognize a problem.
+Texts in a node's status and progress by which a command recognizes a problem or a wait.
 
 Do not reword them: homes store some of them, and the command also reads the status of nodes of the
 last release.
@@ -15,6 +15,8 @@ DIVERGED: Final = "this home and its peers hold different entries"
 LOG_ENDED: Final = "this node's own log has ended"
 #: The prefix of a refusal of a file, if the disk has no room for any file.
 NO_ROOM_FOR_FILES: Final = "the disk has no room for files"
+#: The prefix of the progress of a call that waits for the index.
+INDEXING: Final = "building the search index"
 #: The prefix of a `last_error` whose reason the peer has sent.
 CLOSED_BY_PEER: Final = "closed by the peer: "
 #: The `code` among a status's `goodbyes` by which a peer says that this node is not a member.

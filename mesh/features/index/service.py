@@ -36,6 +36,7 @@ from crdt.hlc import milliseconds, pack
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
+from mesh.core.status_texts import INDEXING
 from mesh.features.index.checkpoint import (
     Checkpoint,
     Redactions,
@@ -906,7 +907,7 @@ class _Progress:
     def report_if_due(self) -> None:
         if is_progress_wanted() and trio.current_time() >= self._due_s:
             left = self._index.queue_length()
-            report_progress(f"building the search index: {left:,} items left")
+            report_progress(f"{INDEXING}: {left:,} items left")
             self._due_s = trio.current_time() + PROGRESS_S
 
 
@@ -930,7 +931,7 @@ async def _acquire_with_progress(lock: trio.Lock) -> None:
         with trio.move_on_after(PROGRESS_S):
             await lock.acquire()
             return
-        report_progress("building the search index")
+        report_progress(INDEXING)
 
 
 def _moved_twice(store: Store, node: WorknodeId) -> bool:
