@@ -7,6 +7,7 @@ ledger, so they judge the mesh from outside.
 | Job | Modules |
 | --- | --- |
 | The handler | `programs` runs the little program that is each task's input |
+| What it pays for | `provider` answers or refuses its requests |
 | The ledger | `ledger` writes it, and `history` pairs up its runs and faults |
 | The checkers | `checkers`, with the guarantees' exceptions in `allowances` |
 

@@ -102,8 +102,9 @@ class History:
         return [it for it in calls if it["what"] == "rewind" or it.get("resumes")]
 
     def has_begun_afresh(self, key: str, until: float = math.inf) -> bool:
-        """Whether a person has had the task, or the one that has led to it, begin again."""
-        return any(self.decisions(it, *FRESH_STARTS, until=until) for it in (key, root_of(key)))
+        """Whether a person has had the task, the one that has led to it, or all begin again."""
+        keys = (key, root_of(key), ALL)
+        return any(self.decisions(it, *FRESH_STARTS, until=until) for it in keys)
 
     def has_finished(self, key: str, until: float = math.inf) -> bool:
         return any(run.outcome == "done" and run.end <= until for run in self.runs.get(key, ()))

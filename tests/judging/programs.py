@@ -25,11 +25,14 @@ from typing import Any
 
 import mesh
 from tests.judging.ledger import Ledger, digest
+from tests.judging.provider import Provider
 
 #: What each step of a task with `is_paid` costs.
 CALL_USD = 0.01
 #: The message of the errors that a program raises by its own instructions.
 PLANNED = "as the program asks"
+#: How long the provider takes to refuse a request.
+REFUSAL_S = 0.3
 
 Program = list[list[Any]]
 #: A task's input: its `key`, `type` and `program`, and perhaps `is_paid` and `emits`. A restart
@@ -74,14 +77,24 @@ class Worker:
     """The handlers of one process, whose *life* is its name in the ledger."""
 
     def __init__(
-        self, ledger: Ledger, life: str, *, planned: set[str] | None = None, is_new: bool = False
+        self,
+        ledger: Ledger,
+        life: str,
+        *,
+        planned: set[str] | None = None,
+        provider: Provider | None = None,
+        is_new: bool = False,
+        is_stubborn: bool = False,
     ) -> None:
         """
         *planned* has the errors that were raised already. Workers may share that set.
 
-        Only code that *is_new* knows the instruction `patch`.
+        Only code that *is_new* knows the instruction `patch`. Code that *is_stubborn* swallows
+        the `Stopped` of a request's `spend`, as agent frameworks do.
         """
         self.is_new = is_new
+        self.is_stubborn = is_stubborn
+        self.provider = provider or Provider()
         self.ledger = ledger
         self.planned = set() if planned is None else planned
         self._life = life
@@ -118,6 +131,8 @@ class Run:
         self.trace = list(self.job.get("trace", ()))
         self.result: Result = {"key": self.key, "run": name}
         self._is_restarting = False
+        self._has_swallowed_stop = False
+        self._requests = 0
 
     def note(self, event: str, **facts: Any) -> None:
         self.worker.ledger.note(event, run=self.name, key=self.key, **facts)
@@ -139,7 +154,11 @@ class Run:
             self.note("end", outcome="restarted")
             await finished(self.task.restart(self.job | progress | {"at": self.at}))
         self.result |= progress
-        self.note("end", outcome="done", digest=digest(self.result), got=self.got)
+        if self._has_swallowed_stop:
+            # The mesh must discard this result, so the ledger gets no digest of it.
+            self.note("end", outcome="Stopped")
+        else:
+            self.note("end", outcome="done", digest=digest(self.result), got=self.got)
         return self.result
 
     # The instructions.
@@ -151,6 +170,25 @@ class Run:
 
     async def step(self, seconds: float) -> None:
         await self._perform(f"step{self.at}", seconds)
+
+    async def request(self, seconds: float, is_last: bool = False) -> None:
+        """Pay for a request to the provider, outside any step."""
+        seconds += await self._call_provider()
+        await self._pause(seconds)
+        self._requests += 1
+        # A stop does not end a run at its first `spend` outside a step.
+        is_extra = self._requests == 2 or self._has_swallowed_stop
+        self.note("spent", seconds=seconds, is_extra=is_extra)
+        try:
+            await finished(self.task.spend(cost=CALL_USD, last=is_last))
+        except mesh.Stopped:
+            if not self.worker.is_stubborn:
+                raise
+            self._has_swallowed_stop = True
+        self.note("counted")
+
+    async def request_in_step(self, seconds: float) -> None:
+        await self._perform(f"request{self.at}", seconds, is_request=True)
 
     async def sleep(self, seconds: float) -> None:
         self.note("sleeps", at=self.at, seconds=seconds)
@@ -168,8 +206,13 @@ class Run:
     async def confirm(self, timeout_s: float | None) -> None:
         # A yes must count only for the steps that have led to its question.
         question = f"Pay {self.key} at {self.at} after {digest(self.trace)}?"
-        if await finished(self.task.confirm(question, timeout=timeout_s)):
+        if await self._ask(question, timeout_s):
             await self._perform(f"pay{self.at}", question=question)
+
+    async def refund(self) -> None:
+        """Like `confirm`, but all such questions of a task have the same text."""
+        if await self._ask(f"Refund {self.key}?", None):
+            await self._perform(f"refund{self.at}")
 
     async def map(self, under: str, count: int, program: Program) -> None:
         jobs = [self._job(f"{self.key}.{self.at}.{number}", program) for number in range(count)]
@@ -264,6 +307,23 @@ class Run:
     async def _pause(self, seconds: float) -> None:
         await finished((time.sleep if self.is_threaded else asyncio.sleep)(seconds))
 
+    async def _ask(self, question: str, timeout_s: float | None) -> bool:
+        self.note("asks")
+        is_confirmed = await finished(self.task.confirm(question, timeout=timeout_s))
+        self.note("hears")
+        return is_confirmed
+
+    async def _call_provider(self, step: str | None = None) -> float:
+        """Raise the provider's refusal, or return for how many seconds the request hangs."""
+        provider = self.worker.provider
+        host = self.worker.ledger.stamp["host"]
+        if error := provider.refusal(host, self.key, PLANNED):
+            self.note("refused", step=step, status=getattr(error, "status_code", None))
+            await self._pause(REFUSAL_S)
+            raise error
+        self.note("requests")
+        return provider.hang_s(host)
+
     async def _raise_once(self, error: type[Exception]) -> None:
         if self._is_first_time():
             raise error(PLANNED)
@@ -275,19 +335,27 @@ class Run:
         return is_first
 
     async def _perform(
-        self, step: str, seconds: float = 0.3, action: Callable[[], Any] | None = None, **facts: Any
+        self,
+        step: str,
+        seconds: float = 0.3,
+        action: Callable[[], Any] | None = None,
+        *,
+        is_request: bool = False,
+        **facts: Any,
     ) -> None:
         """Make a step with an effect. Its value is the name of the run that has performed it."""
 
         async def perform() -> str:
-            self.note("effect", step=step, is_step=True, **facts)
+            # A request that is refused has no effect.
+            hang_s = await self._call_provider(step) if is_request else 0
+            self.note("effect", step=step, is_step=True, after=self.trace, **facts)
             await self._emit(self.name[:2])
-            await self._pause(seconds)
+            await self._pause(seconds + hang_s)
             await self._emit(self.name[2:])
             if action:
                 await finished(action())
             if self._is_paid:
-                self.note("spent", seconds=seconds)
+                self.note("spent", seconds=seconds + hang_s)
                 await finished(self.task.spend(cost=CALL_USD))
                 self.note("counted")
             self.note("performed", step=step)
@@ -295,7 +363,7 @@ class Run:
 
         performer = await self._store(step, perform)
         if performer == self.name:
-            self.note("stored", step=step, at=self.at)
+            self.note("stored", step=step, at=self.at, after=self.trace)
         self.trace.append(performer)
         await self._emit({"after": step})
 

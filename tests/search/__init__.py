@@ -21,4 +21,8 @@ A feature joins in up to four places:
 - A person's act is a function with `@act`, or an event that `draw` adds.
 - Its rule is a checker in `tests.judging.checkers`, with a ledger that it fails in
   `tests/judging/test_checkers.py`.
+
+No seed draws the feature `Batches` by itself. With `--only Batches`, a scenario has many short
+tasks, workers with up to twenty jobs, and a provider that refuses requests. Further checkers then
+account for every run and every request.
 """

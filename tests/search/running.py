@@ -5,12 +5,15 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import subprocess
+import sys
 import tempfile
 import traceback
 from pathlib import Path
 
 from attrs import frozen
 
+from tests.acceptance.machine import REPOSITORY
 from tests.judging.checkers import violations
 from tests.judging.history import History
 from tests.judging.ledger import FILE_NAME, Ledger, Line, read_ledger
@@ -61,6 +64,15 @@ def play_in_child(scenario: Scenario) -> Outcome:
             Ledger(folder).note("harness_error", trace=traceback.format_exc())
         finally:
             os._exit(0)
+
+
+def search(first: int, last: int, *options: str) -> None:
+    """Assert that the command `run` finds no violation in these seeds."""
+    command = (sys.executable, "-m", "tests.search", "run", str(first), str(last), *options)
+    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+    only = [option for option in options if option.startswith("--only")]
+    advice = " ".join(["See: python -m tests.search show SEED", *only])
+    assert done.returncode == 0, f"{done.stdout}{done.stderr}\n{advice}"
 
 
 def _play_into(scenario: Scenario, folder: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.search.features.majority import event_of
+from tests.search.features import event_of
 from tests.search.layout import MAPS
 from tests.search.running import play
 from tests.search.three_hosts import scenario as on_three_hosts

@@ -3,26 +3,15 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 
 import pytest
 
-from tests.acceptance.machine import REPOSITORY
 from tests.search.features import FEATURES
-from tests.search.running import play
+from tests.search.running import play, search
 from tests.search.scenarios import draw_scenario
 from tests.search.shrinking import shrink
 
 SEEDS_PER_CASE = 25
-
-
-def search(first, last, *options):
-    command = (sys.executable, "-m", "tests.search", "run", str(first), str(last), *options)
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, (
-        f"{done.stdout}{done.stderr}\nSee: python -m tests.search show SEED"
-    )
 
 
 @pytest.mark.timeout(300)
@@ -85,7 +74,7 @@ def test_a_focused_scenario_has_just_its_features_and_what_they_need():
 
 def test_the_slow_tier_has_every_feature():
     drawn = {name for seed in range(101, 401) for name in draw_scenario(seed)["features"]}
-    assert drawn == set(FEATURES)
+    assert drawn == set(FEATURES) - {"Batches"}, "`test_batches.py` has the seeds of that feature"
 
 
 def test_shrinking_leaves_only_what_the_failure_needs():

@@ -1,6 +1,6 @@
 """Small scenarios on three hosts with a majority, written by hand. The host `b` gets the task."""
 
-from tests.search.features.majority import event_of
+from tests.search.features import event_of
 
 
 def scenario(program, *events, is_binding=True, **features):

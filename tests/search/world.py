@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import logging
 import time
@@ -16,6 +17,7 @@ from mesh.testing import Cluster
 from tests.judging.history import ALL
 from tests.judging.ledger import Ledger
 from tests.judging.programs import PLANNED, Worker
+from tests.judging.provider import Provider
 from tests.search.acts import ACTS, Person
 from tests.search.features import FEATURES, NewTask
 from tests.search.layout import (
@@ -60,6 +62,13 @@ class World:
         self.ids: dict[str, str] = {}
         #: What each host's `serve` is called with.
         self.serve_options = {"under": SWARM, "jobs": JOBS}
+        #: What replaces some of those options on one host.
+        self.serve_options_by_host: dict[str, dict[str, Any]] = {}
+        #: The hosts that have an async `work()` loop for each job, in place of `serve`.
+        self.hosts_with_loops: set[str] = set()
+        #: The hosts whose handlers swallow `Stopped`.
+        self.stubborn_hosts: set[str] = set()
+        self.provider = Provider(scenario["seed"])
         #: The worker of each host's present life.
         self.workers: dict[str, Worker] = {}
         #: The hosts whose workers know the instruction `patch`.
@@ -96,7 +105,7 @@ class World:
         for feature in self.features:
             feature.begin()
         for task in self.scenario["tasks"]:
-            self._create(task)
+            self.create(task)
         for event in self.scenario["events"]:
             self.cluster.sleep(max(0, began_s + event["at"] - time.time()))
             self.tend()
@@ -117,7 +126,7 @@ class World:
             self._start_programs(host)
         self.cluster.sleep(self.warm_up_s)
 
-    def _create(self, drawn: dict[str, Any]) -> None:
+    def create(self, drawn: dict[str, Any]) -> None:
         task = NewTask(job={**drawn, "type": "plain"}, options={"under": MAIN, "set": {}})
         for feature in self.features:
             feature.prepare(task)
@@ -147,12 +156,25 @@ class World:
             self.cluster.start(host, program)
 
     def _program(self, host: str) -> Callable[[Any], Any]:
+        options = self.serve_options | self.serve_options_by_host.get(host, {})
+
         async def serve(session: Any) -> None:
-            await session.serve(self._new_worker(host).handle, **self.serve_options)
+            await session.serve(self._new_worker(host).handle, **options)
 
         def serve_in_threads(session: Any) -> None:
-            session.serve(self._new_worker(host).handle_in_thread, **self.serve_options)
+            session.serve(self._new_worker(host).handle_in_thread, **options)
 
+        async def loop(session: Any, worker: Worker) -> None:
+            async for task in session.work(under=SWARM):
+                async with task:
+                    task.result = await worker.handle(task)
+
+        async def work(session: Any) -> None:
+            worker = self._new_worker(host)
+            await asyncio.gather(*(loop(session, worker) for _ in range(options["jobs"])))
+
+        if host in self.hosts_with_loops:
+            return work
         return serve_in_threads if self.scenario["is_threaded"] else serve
 
     def _new_worker(self, host: str) -> Worker:
@@ -163,7 +185,12 @@ class World:
         # The block's end unwinds the handlers, which is no part of the scenario.
         self.stack.callback(ledger.close)
         self.workers[host] = Worker(
-            ledger, life, planned=self._planned, is_new=host in self.hosts_with_new_code
+            ledger,
+            life,
+            planned=self._planned,
+            provider=self.provider,
+            is_new=host in self.hosts_with_new_code,
+            is_stubborn=host in self.stubborn_hosts,
         )
         return self.workers[host]
 

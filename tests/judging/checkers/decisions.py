@@ -23,7 +23,7 @@ RENEWALS = ("redrive", "fresh", "reopen", "rewind")
 EXPIRING_S = 2
 
 
-def _stops(history: History, line: Line, *whats: str) -> list[Line]:
+def holding_stops(history: History, line: Line, *whats: str) -> list[Line]:
     """Return the decisions of these kinds that hold for the task of *line* at its time."""
     root = root_of(line["key"])
     holding = []
@@ -45,7 +45,7 @@ def _stops(history: History, line: Line, *whats: str) -> list[Line]:
 @checker
 def stops(history: History) -> Findings:
     for start in history["start"]:
-        for stop in _stops(history, start, *LIFTS):
+        for stop in holding_stops(history, start, *LIFTS):
             if history.must_know(start, stop):
                 finding = _despite(history, start, "starts", stop)
                 is_allowed = _is_unknown_child(history, start, stop)
@@ -57,7 +57,7 @@ def stops(history: History) -> Findings:
         whats = ["cancel"] if effect["key"] == root_of(effect["key"]) else []
         if not history.is_exclusive(effect["key"]):
             whats.append("brake")
-        for stop in _stops(history, effect, *whats):
+        for stop in holding_stops(history, effect, *whats):
             if history.must_know(effect, stop, STOPPING_S):
                 yield _despite(history, effect, f"begins {effect['step']!r}", stop)
 

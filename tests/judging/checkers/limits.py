@@ -42,6 +42,9 @@ def _may_be_uncounted(history: History, call: Line, used_up: Line, calls: list[L
     # In virtual time, several calls can come at the same instant.
     if call is not used_up and 0 <= call["t"] - used_up["t"] <= stopping_s:
         return True
+    # The manual allows a Python job this call; `late_requests` judges how many it makes.
+    if call.get("is_extra") and call["t"] > used_up["t"]:
+        return True
     # A host that is cut off stops at the end of its own share, whenever the whole is used up.
     last = max(other["t"] for other in calls if other["host"] == call["host"])
     is_cut_off = any(fault.pairs for fault in history.faults_of([call["host"]], last, last))

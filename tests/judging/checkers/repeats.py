@@ -51,7 +51,7 @@ def _why_repeated(faults: list[Fault]) -> Allowance | None:
     return None
 
 
-def _was_stopped(history: History, run: Run, until: float = math.inf) -> bool:
+def was_stopped(history: History, run: Run, until: float = math.inf) -> bool:
     """Whether a person has ended the run's claim, by a decision that its host lacked at first."""
     start = {"host": run.host, "t": run.start}
     return any(
@@ -107,20 +107,20 @@ def _is_behind_another(second: SecondStart) -> bool:
 def _why_started_again(history: History, second: SecondStart) -> Allowance | None:
     earlier = second.earlier
     is_terminated = "terminate" in kinds(second.faults)
-    if earlier.is_threaded and (is_terminated or _was_stopped(history, earlier, second.run.start)):
+    if earlier.is_threaded and (is_terminated or was_stopped(history, earlier, second.run.start)):
         return Allowance.UNSTOPPABLE
     is_paying = any(it["run"] == earlier.name for it in history.of(earlier.key, "pays"))
-    if is_paying and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
+    if is_paying and second.verb == "overlaps" and was_stopped(history, earlier, second.run.start):
         return Allowance.UNSTOPPABLE
     if allowance := _why_repeated(second.faults):
         return allowance
     if is_in_map(earlier.key) and _was_reopened_apart(history, root_of(earlier.key)):
         return Allowance.UNSEEN_CHILDREN
     is_brief = earlier.end - second.run.start <= STOPPING_S and earlier.host != second.run.host
-    if is_brief and _was_stopped(history, earlier, second.run.start):
+    if is_brief and was_stopped(history, earlier, second.run.start):
         return Allowance.STILL_STOPPING
     is_behind = _is_behind_another(second)
-    if is_behind and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
+    if is_behind and second.verb == "overlaps" and was_stopped(history, earlier, second.run.start):
         return Allowance.PARKED_DECISION
     return None
 
@@ -163,7 +163,7 @@ def exclusive_tasks(history: History) -> Findings:
     exclusive = set(filter(history.is_exclusive, history.runs))
     for key in sorted(exclusive):
         for earlier, run in itertools.pairwise(history.runs[key]):
-            if run.start < earlier.end and not _was_stopped(history, earlier, run.start):
+            if run.start < earlier.end and not was_stopped(history, earlier, run.start):
                 at = history.at(run.start)
                 yield Finding(f"{key} is held by {earlier.name} and {run.name} at {at}")
             if _is_retried_unasked(history, earlier, run):
@@ -172,7 +172,7 @@ def exclusive_tasks(history: History) -> Findings:
         by_hand = [it["t"] for it in history["by_hand"] if it.get("key") == key]
         for first, second in itertools.pairwise(effects if key in exclusive else ()):
             is_answered = any(first["t"] < t <= second["t"] for t in by_hand)
-            is_stopped = _was_stopped(history, history.run_of(first), second["t"])
+            is_stopped = was_stopped(history, history.run_of(first), second["t"])
             if not (is_answered or is_stopped or history.has_begun_afresh(key, second["t"])):
                 yield Finding(f"{key}: {second['run']} repeats {step!r} without a person")
 
@@ -218,7 +218,7 @@ def shares(history: History) -> Findings:
         for (key, step), performers in hosts.items():
             if len(performers) == 1 or history.has_begun_afresh(key):
                 continue
-            if not any(_was_stopped(history, run) for run in history.runs[key]):
+            if not any(was_stopped(history, run) for run in history.runs[key]):
                 yield Finding(
                     f"{key}: {sorted(performers)} have each finished {step!r}",
                     _why_shared_twice(history, key, is_by_region=setting["by_region"]),
@@ -262,6 +262,11 @@ def verdict(history: History) -> Findings:
             is_reported = f"{key} {step}" in said["repeated"]
             # A verdict compares the steps of one part. Rival lines can use a message in two parts.
             is_due = is_repeated and len({parts.get(it["run"]) for it in effects}) < len(effects)
+            # A later call that the provider has refused is a repeat, although it has no effect.
+            is_repeated |= any(
+                it["step"] == step and it["t"] > effects[0]["t"]
+                for it in history.of(key, "refused")
+            )
             if is_due and not is_reported and not history.has_begun_afresh(key):
                 yield Finding(f"{key}: {step!r} ran {len(effects)} times, and the verdict omits it")
             elif is_reported and not is_repeated and not _is_killed_between_steps(history, key):

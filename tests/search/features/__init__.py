@@ -12,11 +12,17 @@ from attrs import define, field
 
 if TYPE_CHECKING:
     from tests.judging.programs import Job
-    from tests.search.scenarios import Scenario
+    from tests.search.scenarios import Event, Scenario
     from tests.search.world import World
 
-#: By name, in the order in which their methods are called.
+#: By name, in the order in which their methods are called. That is the order of their definitions,
+#: so a new import of one feature's module by another can change the scenarios of existing seeds.
 FEATURES: dict[str, type[Feature]] = {}
+
+
+def event_of(at: float, act: str, host: str, *arguments: Any) -> Event:
+    """Return the event that calls the method *act* of the world or of a feature."""
+    return {"at": round(at, 2), "act": act, "host": host, "arguments": list(arguments)}
 
 
 @define

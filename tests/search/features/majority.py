@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from mesh.node.clock import THREAD_OFFSET
 from tests.judging.history import ALL
-from tests.search.features import Feature
+from tests.search.features import Feature, event_of
 from tests.search.features.task_options import some_tasks
 from tests.search.layout import FOUNDER, MAIN, SWARM
 from tests.virtual_commands import run_command
@@ -20,10 +20,6 @@ SPAN_S = 32 * STRETCH
 #: This step outlasts the takeover of its task.
 LONG_STEP_S = 40
 CLOCK_ERROR_S_MAX = 150
-
-
-def event_of(at, act, host, *arguments):
-    return {"at": round(at, 2), "act": act, "host": host, "arguments": list(arguments)}
 
 
 def _add(scenario, *event):

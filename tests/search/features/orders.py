@@ -14,9 +14,8 @@ from mesh.features.reporting.waiting import unknown_calls
 from tests.judging.history import ALL
 from tests.judging.orders import MISHAPS, Checkout, Payment, orders_in
 from tests.judging.programs import drive
-from tests.search.features import Feature
+from tests.search.features import Feature, event_of
 from tests.search.features.declared import HOOKS_S
-from tests.search.features.majority import event_of
 from tests.search.layout import FAULTS, FOUNDER, JOBS, SWARM
 
 #: The stages of the tasks that each repair takes.

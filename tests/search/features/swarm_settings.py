@@ -28,7 +28,11 @@ class Budget(Feature):
 
     @staticmethod
     def draw(dice, scenario):
-        return {"calls": dice.choice([5, 9, 100]), "calls_per_task": dice.choice([None, 2, 3])}
+        settings = {"calls": dice.choice([5, 9, 100]), "calls_per_task": dice.choice([None, 2, 3])}
+        # Each run pays again for the requests outside steps, so it would meet that limit for ever.
+        if any(it[0] == "request" for task in scenario["tasks"] for it in task["program"]):
+            settings["calls_per_task"] = None
+        return settings
 
     def set_up(self):
         per_task_usd = None
