@@ -13,10 +13,6 @@ from pathlib import Path
 
 from tests.nights.faults import FAULTS
 from tests.nights.night import Night
-from tests.nights.swarm.agents import AgentsNight
-from tests.nights.swarm.coordinators import PrunedNight
-from tests.nights.swarm.night import SwarmNight
-from tests.nights.swarm.people import FAULTS as SWARM_FAULTS
 from tests.nights.world import Violation
 
 
@@ -24,17 +20,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.nights", description=__doc__)
     parser.add_argument("seed", type=int)
     parser.add_argument("--count", type=int, default=1, help="run this many consecutive seeds")
-    parser.add_argument("--swarm", action="store_true", help="run Python swarms, not `mesh work`")
-    parser.add_argument("--agents", action="store_true", help="run swarms whose agents have steps")
-    parser.add_argument("--pruned", action="store_true", help="run those with daily prunings")
     parser.add_argument("--faults", nargs="*", metavar="KIND", help="draw only these")
     parser.add_argument("--keep", type=Path, help="leave the repositories and homes in this folder")
     arguments = parser.parse_args()
-    kind, known = (SwarmNight, SWARM_FAULTS) if arguments.swarm else (Night, FAULTS)
-    kind, known = (AgentsNight, SWARM_FAULTS) if arguments.agents else (kind, known)
-    kind, known = (PrunedNight, SWARM_FAULTS) if arguments.pruned else (kind, known)
-    if unknown := set(arguments.faults or ()) - set(known):
-        parser.error(f"unknown faults: {', '.join(sorted(unknown))}; use {', '.join(known)}")
+    if unknown := set(arguments.faults or ()) - set(FAULTS):
+        parser.error(f"unknown faults: {', '.join(sorted(unknown))}; use {', '.join(FAULTS)}")
     gc.freeze()  # The imported modules are most of what a collection would scan.
     broken, first_cpu_s = Counter(), sum(os.times()[:4])
     for seed in range(arguments.seed, arguments.seed + arguments.count):
@@ -42,7 +32,7 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="night-") as temporary:
             folder = arguments.keep / str(seed) if arguments.keep else Path(temporary)
             folder.mkdir(parents=True, exist_ok=True)
-            night = kind(seed, folder, arguments.faults)
+            night = Night(seed, folder, arguments.faults)
             try:
                 night.run()
             except Violation:

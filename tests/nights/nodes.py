@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-from collections import Counter
-from contextlib import suppress
 from functools import partial
 
 import trio
@@ -14,7 +12,6 @@ from attrs import define, field
 from mesh.api.background import run_with_restart, services
 from mesh.api.calls import Calls, operation_of, with_status
 from mesh.api.socket.client import NodeError
-from mesh.api.socket.jsonl import JsonLinesConnection
 from mesh.core.errors import NotFound
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
@@ -35,7 +32,6 @@ class Host:
     name: str
     home: object
     network: Network
-    region: str = ""
     calls: Calls | None = None
     settings: dict = field(factory=dict)
     _scope: trio.CancelScope | None = None
@@ -45,7 +41,6 @@ class Host:
 
     async def run(self, task_status=trio.TASK_STATUS_IGNORED):
         options = {"listen": (), "mdns": False, "advertise": [(self.name, 7340)]}
-        options["region"] = self.region
         self._stopped = trio.Event()
         with trio.CancelScope() as self._scope:
             async with (
@@ -121,7 +116,7 @@ class Host:
 
     def dial(self, caller):
         """Accept a connection, and return the caller's end."""
-        near, far = Wire(caller, self), Wire(self, caller)
+        near, far = Wire(caller), Wire(self)
         near.peer, far.peer = far, near
         caller._wires.append(near)
         self._wires.append(far)
@@ -129,37 +124,14 @@ class Host:
         links._nursery.start_soon(links.serve_stream, far, (caller.name, 1))
         return near
 
-    def is_linked(self, other):
-        """Whether a connection to the *other* host is open, and data passes."""
-        self._wires = [wire for wire in list(self._wires) if not wire.is_closed]
-        is_open = any(it.far_host is other and not it.peer.is_closed for it in self._wires)
-        return bool(is_open and self.calls and other.calls and not self.network.parts(self, other))
-
-    def accept(self, stream):
-        """Serve a connection to the node's socket, with the real protocol."""
-
-        async def serve(calls):
-            with (
-                suppress(OSError, trio.BrokenResourceError, trio.ClosedResourceError),
-                stream.socket,
-            ):
-                await JsonLinesConnection(calls, stream, bytearray()).serve()
-
-        self._nursery.start_soon(serve, self.calls)
-
 
 @define(eq=False)
 class Network:
     hosts: dict = field(factory=dict)
     #: While there is any, nothing arrives. Like TCP, a connection loses nothing that it delivers.
     partitions: int = 0
-    #: For each host's name, the faults that keep only its own data from arriving.
-    cut_off: Counter = field(factory=Counter)
 
-    def parts(self, one, other):
-        return bool(self.partitions or self.cut_off[one.name] or self.cut_off[other.name])
-
-    async def start(self, nursery, homes, regions=None):
+    async def start(self, nursery, homes):
         """Found a mesh in the first of *homes*, and let the others join."""
         for name, home in homes.items():
             if self.hosts:
@@ -167,7 +139,7 @@ class Network:
                 prepare_join(home, ticket, name, wall_ms())
             else:
                 init_mesh(home, "acme", wall_ms(), node_name=name)
-            self.hosts[name] = Host(name, home, self, regions[name] if regions else "")
+            self.hosts[name] = Host(name, home, self)
             await nursery.start(self.hosts[name].run)
         await self.agreement()
 
@@ -186,8 +158,8 @@ def _routes_of(host):
     class InMemory(Routes):
         async def connect(self, address, greet):
             peer = host.network.hosts[address[0]]
-            await trio.sleep(DIAL_S_MAX if host.network.parts(host, peer) else LATENCY_S)
-            if host.network.parts(host, peer) or peer.calls is None:
+            await trio.sleep(DIAL_S_MAX if host.network.partitions else LATENCY_S)
+            if host.network.partitions or peer.calls is None:
                 raise DialError("no answer")
             stream = peer.dial(host)
             try:
@@ -202,9 +174,8 @@ def _routes_of(host):
 class Wire(trio.abc.Stream):
     """One end of a connection."""
 
-    def __init__(self, host, far_host):
-        self._host, self.far_host, self.peer, self._next = host, far_host, None, None
-        self.is_closed = False
+    def __init__(self, host):
+        self._host, self.peer, self._next = host, None, None
         self._inbox, self._received = trio.open_memory_channel(math.inf)
 
     async def send_all(self, data):
@@ -220,12 +191,11 @@ class Wire(trio.abc.Stream):
         except trio.EndOfChannel:
             self._next = 0, b""
         await trio.sleep_until(self._next[0])
-        while self._host.network.parts(self._host, self.far_host):  # noqa: ASYNC110
+        while self._host.network.partitions:  # noqa: ASYNC110
             await trio.sleep(1)
         data, self._next = self._next[1], None
         return data
 
     async def aclose(self):
-        self.is_closed = True
         self.peer._inbox.close()
         self._received.close()

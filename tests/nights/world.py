@@ -1,4 +1,4 @@
-"""What every kind of night has: machines, their nodes and processes, a clock, and a trace."""
+"""What a night runs on: machines, their nodes and processes, a clock, and a trace."""
 
 from __future__ import annotations
 
@@ -39,7 +39,6 @@ class Machine:
     name: str
     clone: Path
     cache: Path
-    region: str = ""
     host: object = None
     ills: Counter = field(factory=Counter)
     processes: list = field(factory=list)
@@ -69,9 +68,6 @@ class World:
     no work is left. Its `_main` runs from the evening to the morning.
     """
 
-    #: The command that repeats a night, without the seed.
-    COMMAND = "python -m tests.nights"
-
     def __init__(self, seed, folder):
         self.seed, self.folder, self.random = seed, folder.resolve(), Random(seed)
         self._time = trio.testing.MockClock(autojump_threshold=0)
@@ -86,7 +82,7 @@ class World:
         finally:
             self.clock.close()
         if self.violation is not None:
-            again = f"Repeat it: {self.COMMAND} {self.seed}"
+            again = f"Repeat it: python -m tests.nights {self.seed}"
             raise Violation("\n".join((self.violation, "", *self.trace, "", again)))
         return self
 
@@ -94,7 +90,7 @@ class World:
         async with trio.open_nursery() as nursery:
             self.clock.nursery = nursery
             homes = {machine.name: machine.clone.with_name("home") for machine in self.machines}
-            await self.network.start(nursery, homes, {it.name: it.region for it in self.machines})
+            await self.network.start(nursery, homes)
             for machine in self.machines:
                 machine.host = self.network.hosts[machine.name]
             await self._main(nursery)

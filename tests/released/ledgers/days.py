@@ -2,7 +2,7 @@
 `python days.py NAME`: the faults in a provider's ledger after one of its bad days, in virtual time.
 
 Apart from the clock, it uses only the documented API. The statuses are those of
-`tests.nights.swarm.provider`. Like the providers' clients, `call` tries a request three times.
+`tests.judging.provider`. Like the providers' clients, `call` tries a request three times.
 """
 
 import json
