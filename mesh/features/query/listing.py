@@ -82,6 +82,8 @@ _SPARE_CANDIDATES: Final = 10
 #: The ids that one SQL statement names.
 _NAMED_IDS_MAX: Final = 500
 _CREATED_MS: Final = f"(created_hlc >> {COUNTER_BITS})"
+#: The values that a sort puts last.
+_UNSET: Final[tuple[Json, ...]] = (None, "", [])
 
 AnyOf = str | tuple[str, ...] | None
 
@@ -258,6 +260,8 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     if order is not None and _sorts_by_index(query, order):
         find = partial(_by_creation, context, query, hint, order)
         order = None
+    elif order is not None and query.past:
+        find = partial(_sorted_after, context, query, hint, order)
     selection = _Selection(query.limit, item_filter, conditions, columns, order, is_brief=is_brief)
     # Most candidates usually match, so a page seldom needs more than the first few.
     most = 2 * query.limit + _SPARE_CANDIDATES if order is None else None
@@ -379,6 +383,26 @@ async def _next_page(
     return _Candidates(listing, is_cut=len(listing) == most)
 
 
+async def _sorted_after(
+    context: Context, query: Query, hint: Where, order: Order, _most: int | None
+) -> _Candidates:
+    """Like `_walk`, but only the items that *order* puts after the item `query.past`."""
+    assert query.past is not None
+    past = resolve(context.node.replica, query.past)
+    with_past = hint | Where("id = ?", (past,))
+    candidates = list((await _walk(context, evolve(query, past=None), with_past, None)).items)
+    # The sort is stable, so the order of the walk decides among equal values.
+    later = {item for _, item in _after(iter(candidates), past, query.past)}
+    last = LazyView(context.views(), past).as_dict()
+
+    def follows(item: WorknodeId) -> bool:
+        view = LazyView(context.views(), item)
+        return not order.precedes(view, last) if item in later else order.precedes(last, view)
+
+    views = each_view(context, candidates, follows, make=lambda _, item: item)
+    return _Candidates([candidate async for candidate in views])
+
+
 def _without_internal(query: Query, hint: Where) -> Where:
     return hint if query.kind else hint & NOT_INTERNAL
 
@@ -388,7 +412,7 @@ def _top_of(context: Context, query: Query) -> WorknodeId:
 
 
 def _sorts_by_index(query: Query, order: Order) -> bool:
-    return order.by.name == "created" and not (query.text or query.astray or query.past)
+    return order.by.name == "created" and not (query.text or query.astray)
 
 
 async def _by_creation(
@@ -397,17 +421,26 @@ async def _by_creation(
     """Like `_walk`, but in the order of creation, so that only the listed items are read."""
     index = await current_index(context.node)
     top = _top_of(context, query)
-    where = _without_internal(query, hint)
     rank = _CREATED_MS if order.is_reverse else f"-{_CREATED_MS}"
+    past = resolve(context.node.replica, query.past) if query.past else None
+    ties = None
+    if past is not None:
+        past_rank = f"(SELECT {rank} FROM item WHERE id = ?)"  # noqa: S608
+        ties = Where(f"{rank} = {past_rank}", (past,)) & (hint | Where("id = ?", (past,)))
+        hint = Where(f"{rank} < {past_rank}", (past,)) & hint
+    where = _without_internal(query, hint)
     is_cut = False
     if most is not None:
         count, first = await latest_ended(index, top, where, most, time=rank)
         if is_cut := count > len(first) > 0:
             where = Where(f"{rank} >= ?", (first[-1][0],)) & where
+    if ties is not None:
+        where |= _without_internal(query, ties)
     rows: list[Sequence[Any]] = []
     await visit(index, top, f"id, {rank}", lambda _, row: rows.append(row), where=where)
     rows.sort(key=itemgetter(1), reverse=True)
-    return _Candidates(((0, item) for item, _ in rows), is_cut)
+    items = ((0, item) for item, _ in rows)
+    return _Candidates(items if past is None else _after(items, past, query.past or ""), is_cut)
 
 
 def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predicate]) -> Where:
@@ -591,10 +624,17 @@ class Order:
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
         """Stably sort the items in *views* by this order's field, and return the first *limit*."""
-        with_value = [view for view in views if self.by.get(view) not in (None, "", [])]
+        with_value = [view for view in views if self.by.get(view) not in _UNSET]
         with_value.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
-        rest = [view for view in views if self.by.get(view) in (None, "", [])]
+        rest = [view for view in views if self.by.get(view) in _UNSET]
         return [*with_value, *rest][:limit]
+
+    def precedes(self, view: Mapping[str, Json], other: Mapping[str, Json]) -> bool:
+        """Whether `first` puts *view* before *other*, whichever of them it gets first."""
+        value, others = self.by.get(view), self.by.get(other)
+        if value in _UNSET or others in _UNSET:
+            return value not in _UNSET
+        return _key(others) < _key(value) if self.is_reverse else _key(value) < _key(others)
 
 
 def _key(value: Json) -> tuple[int, float, str]:

@@ -35,6 +35,9 @@ LISTS = (
     {"archived": True},
     {"sort": "-created"},
     {"sort": "created", "where": "priority = 1"},
+    {"sort": "-updated"},
+    {"sort": "priority"},
+    {"text": "caf", "sort": "-title"},
     {"text": "caf"},
     {"text": "a", "where": "priority = 2"},
     {"mine": True},
@@ -93,7 +96,7 @@ async def test_a_page_is_a_part_of_the_whole_list(anna, monkeypatch, seed):
     for options, items in zip(LISTS, whole, strict=True):
         assert await anna.do("list", "ada", **options) == items
         assert await anna.do("list", "ada", limit=2, **options) == items[:2]
-        for number, item in enumerate(() if "sort" in options else items, 1):
+        for number, item in enumerate(items, 1):
             page = await anna.do("list", "ada", limit=2, past=item["id"], **options)
             assert page == items[number : number + 2]
 
@@ -102,12 +105,29 @@ async def _given(value):
     return value
 
 
-async def test_a_page_cannot_follow_an_item_outside_the_list(anna):
+@pytest.mark.parametrize(
+    "sort", ["created", "-created", "title", "-title", "priority", "-priority"]
+)
+async def test_a_sorted_page_follows_its_item_even_if_that_no_longer_matches(anna, sort):
+    project = await anna.new("Project", kind="project")
+    for title, priority in zip("cabbdac", ("2", None, "1", "2", None, "2", "0"), strict=True):
+        await anna.new(title, under=project, priority=priority)
+    options = {"under": project, "stage": "ready", "sort": sort}
+    items = await anna.do("list", **options)
+    assert len(items) == 7
+    for number, item in enumerate(items, 1):
+        assert await anna.do("list", limit=2, past=item["id"], **options) == items[number:][:2]
+    await anna.do("cancel", node=items[2]["id"])
+    assert await anna.do("list", past=items[2]["id"], **options) == items[3:]
+
+
+@pytest.mark.parametrize("sort", [None, "-created", "title"])
+async def test_a_page_cannot_follow_an_item_outside_the_list(anna, sort):
     project, other = await anna.new("Project", kind="project"), await anna.new("Other")
     await anna.new("Inside", under=project)
     for past in project, other:
         with pytest.raises(Precondition):
-            await anna.do("list", under=project, past=past)
+            await anna.do("list", under=project, past=past, sort=sort)
 
 
 @pytest.mark.full
