@@ -23,20 +23,27 @@ from mesh.worknode.syntax.text import id_bytes, id_text
 ERASURES_MAX: Final = 1_000
 
 
-def add(node: Node, item: WorknodeId) -> None:
-    """Have the next pruning remove the archived *item*."""
-    noted = keeper_file.load(node)
-    others = waiting(node) - {item}
-    if len(others) >= ERASURES_MAX:
+def require_room(node: Node, item: WorknodeId) -> None:
+    if len(waiting(node) - {item}) >= ERASURES_MAX:
         raise Precondition(
             f"{ERASURES_MAX:,} subtrees already wait for the next pruning, which is the limit",
             hint="leave out --later, which prunes all of them now",
         )
+
+
+def request_for(node: Node, item: WorknodeId) -> dict[str, int]:
+    """Return a request that holds for the present archiving of *item*."""
+    return {id_text(item): _restored_hlc(node.replica.store, item)}
+
+
+def add(node: Node, request: dict[str, int]) -> None:
+    """Have the next pruning remove the item of *request*."""
+    noted = keeper_file.load(node)
+    others = waiting(node)
     requests = {it: hlc for it, hlc in noted.erasures.items() if id_bytes(it) in others}
-    requests[id_text(item)] = _restored_hlc(node.replica.store, item)
     is_day_running = noted.daily_s is not None or bool(noted.erasures)
     ran_ms = noted.ran_ms if is_day_running else node.now().wall_ms
-    keeper_file.save(node, evolve(noted, erasures=requests, ran_ms=ran_ms))
+    keeper_file.save(node, evolve(noted, erasures=requests | request, ran_ms=ran_ms))
 
 
 def waiting(node: Node) -> set[WorknodeId]:

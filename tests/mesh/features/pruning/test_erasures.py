@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.core.errors import Precondition, UsageError
-from mesh.features.pruning import erasures, service
+from mesh.features.pruning import erasures, keeper, service
 from tests.mesh.features.pruning.finished_work import finished, kept, mesh, moment, pass_days, prune
 
 __all__ = ["mesh"]
@@ -90,6 +90,44 @@ async def test_an_erasure_that_is_held_back_is_tried_again(mesh):
     await anna.do("prune", node=outside, later=True, yes=True)
     await next_day(anna)
     assert not kept(anna, project, task, outside)
+
+
+async def test_what_an_immediate_erasure_must_leave_goes_with_the_next_pruning(mesh):
+    anna = mesh.anna
+    project = await anna.new("Customer", kind="project")
+    task = await anna.new("running", under=project)
+    await anna.do("claim", "agent", node=task)
+    await anna.do("archive", node=project)
+    await moment()
+    await anna.do("prune", node=project, yes=True, dry_run=True)
+    assert (await anna.do("status"))["pruning"] is None
+    await anna.do("prune", node=project, yes=True)
+    assert kept(anna, task) and await waiting(anna) == 1
+    await anna.do("release", "agent", node=task)
+    await next_day(anna)
+    assert not kept(anna, project, task) and await waiting(anna) == 0
+
+
+async def test_nothing_waits_of_a_subtree_that_is_restored_during_its_erasure(mesh, monkeypatch):
+    anna = mesh.anna
+    project = await anna.new("Customer", kind="project")
+    task = await anna.new("running", under=project)
+    await anna.do("claim", "agent", node=task)
+    await anna.do("archive", node=project)
+    prune_now = keeper.prune
+
+    async def prune_and_restore(*arguments):
+        outcome = await prune_now(*arguments)
+        await anna.do("unarchive", node=project)
+        return outcome
+
+    with monkeypatch.context() as patch:
+        patch.setattr(keeper, "prune", prune_and_restore)
+        await anna.do("prune", node=project, yes=True)
+    await anna.do("release", "agent", node=task)
+    assert erasures.waiting(anna.node) == set()
+    await next_day(anna)
+    assert kept(anna, project, task) == [project, task]
 
 
 async def test_only_a_confirmed_request_for_an_archived_item_is_noted(mesh, monkeypatch):
