@@ -267,10 +267,18 @@ class EntryTable:
         return last_seqs
 
     def starting_with(self, digits: str) -> Iterator[int]:
-        """Yield the numbers of entries whose hex id starts with *digits*. Cost: O(entries)."""
+        """Yield the numbers of entries whose hex id starts with *digits*. Reads each page."""
         prefix = bytes.fromhex(digits[: len(digits) // 2 * 2])
-        for n, entry_id in enumerate(self.ids):
-            if n and entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
+        past = self.past
+        for number in past.pages:
+            ids = past.page(number).ids
+            at = -1
+            while 0 <= (at := ids.find(prefix, at + 1)) < len(ids):
+                row, offset = divmod(at, ID_BYTES)
+                if not offset and ids[at : at + ID_BYTES].hex().startswith(digits):
+                    yield numbers_of(number)[row]
+        for n, entry_id in enumerate(self.ids.fresh[1:], past.count + 1):
+            if entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
                 yield n
 
     def set_verdict(self, n: int, verdict: Verdict, reason: Reason) -> None:

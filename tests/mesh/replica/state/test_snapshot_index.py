@@ -121,6 +121,9 @@ def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Scenario)
         assert lane is not None and lane.at(header.seq) == entry.id
         assert lane.facts(header.seq) == (header.hlc, header.leaf)
         assert entry_store.table.number[entry.id] == n
+        for digits in entry.id.hex()[:1], entry.id.hex()[:7], entry.id.hex()[2:10]:
+            found = [m for m, e in log if e.id.hex().startswith(digits)]
+            assert list(entry_store.table.starting_with(digits)) == found
         assert entry_store.table.citing(header.leaf) == [
             m for m, e in log if e.header.leaf == header.leaf
         ]
