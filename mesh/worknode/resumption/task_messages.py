@@ -38,6 +38,11 @@ def task_messages(store: Store, task: WorknodeId) -> list[WorknodeId]:
     return [message for message in by_recipient.get(task, ()) if message in family]
 
 
+def has_messages(store: Store) -> bool:
+    """Whether `task_messages` may find any, for some task."""
+    return bool(store.tree.family(folder_named(store, FOLDER)))
+
+
 def addressed_by(store: Store, items: Iterable[WorknodeId]) -> set[WorknodeId]:
     """Return the tasks to which any messages among *items* are addressed."""
     folder = folder_named(store, FOLDER)

@@ -9,6 +9,7 @@ a call with an unknown outcome may have moved money, so these two do not expire.
 from __future__ import annotations
 
 from functools import cache
+from heapq import nlargest
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -33,7 +34,7 @@ from mesh.worknode.decisions.stops import LANDING, Cancelled, CancelledGoal
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.reading import log
-from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.resumption.task_messages import has_messages, task_messages
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import RESPONSES
@@ -41,16 +42,20 @@ from mesh.worknode.syntax.text import to_json
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
+#: While nothing changes, incidents expire in such steps, so an idle node seldom looks at them.
+_EXPIRY_STEP_MS: Final = 60_000
 #: The latest completed tasks that are looked at, and as many outside batches.
 LOOKED_AT_MAX: Final = 2_000
 _RECENT: Final = f"""
-    SELECT id, coalesce(scope, parent) FROM unheld
+    SELECT id, coalesce(scope, parent), ended_ms, batch IS NOT NULL FROM unheld
     WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
     ORDER BY ended_ms DESC LIMIT ?
 """  # noqa: S608 - constants only
 _OUTSIDE_BATCHES: Final = f"""
     SELECT ended_ms, id, coalesce(scope, parent) FROM unheld
-    WHERE key BETWEEN ? AND ? AND +state = {State.DONE} AND batch IS NULL AND +ended_ms >= ?
+    WHERE key BETWEEN ? AND ? AND +state = {State.DONE} AND batch IS NULL
+        AND +ended_ms BETWEEN ? AND ?
+    ORDER BY +ended_ms DESC LIMIT ?
 """  # noqa: S608 - constants only
 
 
@@ -59,14 +64,19 @@ class _Known:
     """The flags of recent tasks, by task, its messages, and what other items add to them."""
 
     flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
+    #: `Index.written` and the time step at which `flags` had all recent tasks.
+    complete_at: tuple[int, int] | None = None
     _feed: ChangeFeed = field(factory=ChangeFeed)
 
     def forget_changed(self, store: Store) -> None:
         """A write from across a partition may be older than the task's last change."""
         if self._feed.attach(store):
             self.flags = {}
-        self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._feed.changed}
-        self._feed.changed.clear()
+            self.complete_at = None
+        if changed := self._feed.changed:
+            self.flags = {key: it for key, it in self.flags.items() if key[0] not in changed}
+            self.complete_at = None
+            changed.clear()
 
 
 async def incidents(
@@ -81,6 +91,30 @@ async def incidents(
     # The monitor of an embedded node is no reason to build an index.
     index = await index_for(context) if context.operation or index_of(node).exists else None
     known = node.services.get(_Known)
+    if index is not None:
+        await _update(known, index, root)
+    recent = [
+        (task, flag)
+        for (task, *_), found in known.flags.items()
+        for flag in found
+        if flag["code"] != UNKNOWN_OUTCOME
+    ]
+    lasting = (
+        (task, flag)
+        for task in changed_checks.unanswered(node.replica)
+        for flag in _flags(node, task)
+        if flag["code"] == changed_checks.CODE
+    )
+    return _unknown_outcomes(node) + recent + [it for it in lasting if it not in recent]
+
+
+async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
+    """Make *known* have the flags of the recent tasks, at least of those within *root*."""
+    node = index.node
+    known.forget_changed(node.replica.store)
+    moment = index.written, node.now().wall_ms // _EXPIRY_STEP_MS
+    if known.complete_at == moment:
+        return
     slices = query_slices(node)
 
     @cache
@@ -98,34 +132,26 @@ async def incidents(
     def inherited_count(parent: WorknodeId) -> int:
         return sum(map(message_count, lineage(node.replica.store, parent)))
 
-    if index is not None:
-        known.forget_changed(node.replica.store)
-        flags = {}
-        latest = await _recent(index)
-        skipped = _outside(node.replica.store, root, latest)
-        for task, parent in (it for it in latest if it[0] not in skipped):
-            store = node.replica.store
-            # Most tasks have no subtasks, and so need not be read from the disk.
-            rivals = built_twice(store, task) if store.tree.family(task) else ()
-            messages = message_count(task) + inherited_count(parent)
-            key = task, messages, (*withdrawn(parent), *rivals)
-            flags[key] = known.flags[key] if key in known.flags else unhandled(node, task)
+    flags = {}
+    latest = await _recent(index)
+    skipped = _outside(node.replica.store, root, latest)
+    may_be_told = has_messages(node.replica.store)
+    for task, parent in (it for it in latest if it[0] not in skipped):
+        store = node.replica.store
+        # Most tasks have no subtasks, and so need not be read from the disk.
+        has_subtasks = bool(store.tree.family(task))
+        rivals = built_twice(store, task) if has_subtasks else ()
+        messages = message_count(task) + inherited_count(parent) if may_be_told else 0
+        key = task, messages, (*withdrawn(parent), *rivals)
+        is_known = key in known.flags
+        flags[key] = known.flags[key] if is_known else unhandled(node, task)
+        if has_subtasks or not is_known:
             await slices.next()
             await node.settled()
-        known.flags = flags | {key: it for key, it in known.flags.items() if key[0] in skipped}
-    recent = [
-        (task, flag)
-        for (task, *_), found in known.flags.items()
-        for flag in found
-        if flag["code"] != UNKNOWN_OUTCOME
-    ]
-    lasting = (
-        (task, flag)
-        for task in changed_checks.unanswered(node.replica)
-        for flag in _flags(node, task)
-        if flag["code"] == changed_checks.CODE
-    )
-    return _unknown_outcomes(node) + recent + [it for it in lasting if it not in recent]
+    if skipped:
+        flags |= {key: it for key, it in known.flags.items() if key[0] in skipped}
+    known.flags = flags
+    known.complete_at = None if skipped else moment
 
 
 def _outside(
@@ -158,20 +184,23 @@ async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
     node = index.node
     slices = query_slices(index.node)
     since_ms = node.now().wall_ms - INCIDENT_MS
-    latest = index.rows(_RECENT, since_ms, LOOKED_AT_MAX)
-    if len(latest) < LOOKED_AT_MAX:
+    rows = index.rows(_RECENT, since_ms, LOOKED_AT_MAX)
+    latest = [row[:2] for row in rows]
+    if len(rows) < LOOKED_AT_MAX or not any(is_in_batch for *_, is_in_batch in rows):
         return latest
-    outside_batches = []
+    until_ms = rows[-1][2]
+    # The tasks that have ended in that last millisecond are found again.
+    wanted = sum(is_in_batch or ended_ms == until_ms for *_, ended_ms, is_in_batch in rows)
+    displaced: list[tuple[int, WorknodeId, WorknodeId]] = []
     # The last pages usually have the latest tasks, which spares reading the rows of the others.
     for keys in reversed(list(key_ranges(index))):
-        outside_batches += index.rows(_OUTSIDE_BATCHES, *keys, since_ms)
-        if len(outside_batches) > LOOKED_AT_MAX:
-            outside_batches = sorted(outside_batches, reverse=True)[:LOOKED_AT_MAX]
-            since_ms = outside_batches[-1][0]
+        found = index.rows(_OUTSIDE_BATCHES, *keys, since_ms, until_ms, wanted)
+        displaced = nlargest(wanted, displaced + found)
+        if len(displaced) == wanted:
+            since_ms = displaced[-1][0]
         await slices.next()
     await node.settled()
-    displaced = [row[1:] for row in sorted(outside_batches, reverse=True)]
-    return list(dict.fromkeys(latest + displaced))
+    return list(dict.fromkeys(latest + [row[1:] for row in displaced]))
 
 
 def unhandled(node: Node, task: WorknodeId) -> list[Flag]:

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from mesh.features.agents.questions import answer_write, open_threads
+from mesh.features.reporting.finished import incidents as finished_incidents
 from mesh.features.reporting.finished import responses
 from mesh.worknode.decisions import withdrawals
 from mesh.worknode.syntax.text import id_bytes
@@ -75,6 +76,28 @@ async def test_finished_tasks_neither_fill_the_note_nor_are_all_read(
         await anna.do("done", "agent", node=task)
         await anna.node.submit(delayed)
         assert await incidents(anna) == ["Euro"]
+
+
+async def test_incidents_are_looked_at_again_only_after_a_change_or_a_minute(tmp_path, monkeypatch):
+    monkeypatch.setattr(finished_incidents, "_EXPIRY_STEP_MS", 10**15)
+    async with mesh_of(tmp_path) as mesh:
+        anna, delayed = mesh.anna, []
+        task = await anna.new("Euro")
+
+        async def delay(_, writes, **__):
+            delayed.extend(writes)
+
+        with monkeypatch.context() as offline:
+            offline.setattr(type(anna.node), "submit", delay)
+            await anna.do("archive", node=task)
+        await anna.do("done", "agent", node=task)
+        assert await incidents(anna) == []
+        await anna.node.submit(delayed)
+        assert await incidents(anna) == ["Euro"]
+        monkeypatch.setattr(finished_incidents, "INCIDENT_MS", -1_000)
+        assert await incidents(anna) == ["Euro"]
+        monkeypatch.setattr(finished_incidents, "_EXPIRY_STEP_MS", 1)
+        assert await incidents(anna) == []
 
 
 async def test_the_work_log_says_which_question_a_late_answer_is_for(tmp_path):
