@@ -116,6 +116,8 @@ def keep(
     staying = list(items)
     gone.difference_update(staying)
     for node in staying:
+        if not gone:
+            break
         needed = [it for it in dict.fromkeys((*_needed_by(store, node), *ties(node))) if it in gone]
         gone.difference_update(needed)
         staying += needed
