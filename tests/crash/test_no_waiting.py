@@ -71,6 +71,7 @@ def test_write_response_needs_only_the_disk(level: str, network: str) -> None:
         effects: list[Effect] = engine.handle(Submit(number, (write,), level), world.now)
         effects += engine.flush(world.now)
         kinds = [type(effect) for effect in effects]
+        assert Reply in kinds, "the write has no reply yet"
         assert effects[kinds.index(Reply)].request == number  # type: ignore[union-attr]
         # The commit precedes the reply, which depends on no send or dial.
         assert kinds.index(Persist) < kinds.index(Reply)

@@ -137,7 +137,7 @@ REASONS: Final = {
     ),
     "an answer waits until a peer has answered": (
         "test_write_response_needs_only_the_disk",
-        "Reply'> is not in list",
+        "the write has no reply yet",
     ),
     "a local write wakes the network": (
         "test_a_write_is_persisted_then_answered_then_pushed",
@@ -192,7 +192,7 @@ REASONS: Final = {
         "Internal Server Error",
     ),
     "a slow subscriber holds up the others": (
-        "test_no_event_is_missed_or_duplicated_at_any_pace",
+        "test_the_unread_events_of_one_subscriber_delay_no_other",
         "TooSlowError",
     ),
     "a failed check is not run again": (
@@ -221,7 +221,7 @@ REASONS: Final = {
     ),
     "a crash's lock files stay": (
         "test_nights_with_one_fault",
-        "Violation: all work finishes once the faults are over",
+        "Violation: nothing is left behind: the worktree",
     ),
     "a protected file lands without a person": (
         "test_nights_with_one_fault",

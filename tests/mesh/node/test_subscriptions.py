@@ -6,6 +6,7 @@ import random
 
 import pytest
 import trio
+import trio.testing
 
 from mesh.core.errors import BackPressure
 from mesh.core.events import Event
@@ -67,6 +68,24 @@ async def test_a_slow_subscriber_is_served_from_the_store(monkeypatch: pytest.Mo
             announce(store, hub, cursor)
             assert len(subscription._buffer) <= 8
         assert await take(subscription, 1000) == list(range(1, 1001))
+
+
+async def test_the_unread_events_of_one_subscriber_delay_no_other() -> None:
+    store, hub = hub_with()
+    burst = [event(cursor) for cursor in range(1, 100)]
+    seen: list[list[int]] = []
+
+    async def read_one(subscription: Subscription) -> None:
+        seen.append(await take(subscription, 1))
+
+    with hub.subscribe() as first, hub.subscribe() as second:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read_one, first)
+            nursery.start_soon(read_one, second)
+            await trio.testing.wait_all_tasks_blocked()
+            store.kept += burst
+            hub.publish(burst)
+    assert seen == [[1], [1]]
 
 
 @pytest.mark.parametrize("seed", range(20))
