@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import mesh
+from mesh.replica.replica import SNAPSHOT_ENTRIES
 from tests.bench.breadth.homes import Cost, Home, Refused
 from tests.bench.breadth.questions import (
     COMMANDS,
@@ -57,6 +58,22 @@ def fetch(port: int, token: str, path: str, body: str = "") -> None:
     )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
         response.read()
+
+
+def evict(home: Home) -> None:
+    """
+    Move the finished tasks to disk, where otherwise only a large home has them.
+
+    Reading one from there costs three times as much, at any size. A stop moves them only if the log
+    has grown enough.
+    """
+    home.start("up")
+    try:
+        item = home.ask("create", {"title": "Filler", "kind": "document"})["id"]
+        for number in range(SNAPSHOT_ENTRIES):
+            home.ask("update", {"node": item, "title": f"Filler {number}"})
+    finally:
+        home.stop()
 
 
 def land(home: Home, project: str, number: int) -> str:
@@ -282,6 +299,7 @@ class Survey:
         http_port, metrics_port = free_port(), free_port()
         home.run("config", "set", "metrics", f"127.0.0.1:{metrics_port}")
         home.run("search", "Rotate")  # Completes the index.
+        evict(home)
         self.commands(home, COMMANDS, "no node", repeats=0)
         try:
             up = partial(home.start, "up", "--http", f"127.0.0.1:{http_port}")
