@@ -244,6 +244,33 @@ def test_a_late_result_closes_the_question(is_asker_dead):
     assert bank.count() == 1
 
 
+@pytest.mark.parametrize("end", ["done", "cancelled"])
+def test_a_late_result_reopens_no_task_that_has_ended(end):
+    bank, starts = Bank(after_s=5), []
+
+    def handler(task):
+        starts.append(task.attempt)
+        result = bank.handler(task)
+        time.sleep(0 if end == "done" else 3600)
+        return result
+
+    with open_shop("pqr", "pqr") as shop:
+        task = shop.order(on="r")
+        shop.serve(handler, on="r")
+        shop.until(lambda: bank.ledger, every=0.5)
+        shop.cluster.partition("r", ["p", "q"])
+        shop.serve(handler, on="q")
+        shop.question()
+        if end == "cancelled":
+            shop.on("r", lambda m: m.cancel(task))
+        shop.await_stage(task, end, on="r")
+        started = len(starts)
+        shop.cluster.heal()
+        shop.sleep(60)
+        assert (shop.stage(task), shop.questions(), len(starts)) == (end, [], started)
+    assert bank.count() == 1
+
+
 def test_a_cancellation_that_the_barrier_brings_prevents_the_call():
     bank = Bank()
     with open_shop("pq", "q") as shop:

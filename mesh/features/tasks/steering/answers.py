@@ -80,9 +80,10 @@ def _texts_left(context: Context, task: WorknodeId, closed: list[str]) -> set[st
 
 
 async def resume(context: Context, task: WorknodeId) -> None:
-    """Let a task go on whose questions have all been answered already."""
+    """Let a task go on whose questions have all been answered already, unless it has ended."""
     writer = writer_for(context, task)
-    await context.submit([*stops.lift(writer, stops.Asked), *writer.queued()])
+    if not context.node.replica.store.task_state(task).is_ended:
+        await context.submit([*stops.lift(writer, stops.Asked), *writer.queued()])
     await _end_alerts(context, task)
 
 
