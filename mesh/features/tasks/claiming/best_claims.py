@@ -57,6 +57,7 @@ from mesh.features.tasks.claiming.claims import (
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.claiming.eligibility import TaskFilter
 from mesh.features.tasks.claiming.hiccups import awaited_hiccup, holds_back
+from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import paced
 from mesh.features.tasks.claiming.ready import (
     explain,
@@ -359,6 +360,9 @@ async def _stands(context: Context, made: _Made, *, is_stored: bool) -> bool:
     ):
         # A partition began while the task was being claimed. The owner's side claims the task
         # again, and skips an attempt number.
+        cause = SPLIT
+    elif parked_obstacle(context, task):
+        # A rival's claim has arrived from a clock that is ahead, and may win once it is applied.
         cause = SPLIT
     else:
         return True

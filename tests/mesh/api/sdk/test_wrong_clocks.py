@@ -111,3 +111,23 @@ def test_health_names_the_machine_whose_clock_differs_from_the_others():
         (check,) = (check for check in CHECKS if check.name == "clocks")
         (problem,) = cluster._running["a"].call(lambda node: check.probe(node, ""))
         assert problem.found in other
+
+
+def test_no_run_starts_beside_a_later_attempt_that_arrives_parked():
+    starts = []
+    with Cluster(["p", "q"], virtual=True, seed=1) as cluster:
+        with cluster.connect("p") as m:
+            swarm = m.create("Jobs", kind="swarm").id
+            task = m.create("job", under=swarm).id
+        cluster.converge()
+        cluster.skew("q", 150)
+        cluster.link("p", "q", delay=0.4)
+        cluster.sleep(20)
+        with cluster.connect("q") as m:
+            for operation in "claim", "release", "claim":
+                m.ask(operation, node=task, session="agent")
+            # These writes are still on their way when p claims the task.
+            cluster.start("p", lambda m: m.serve(starts.append, under=swarm))
+            cluster.sleep(20)
+            assert len(m.ask("show", node=task)["attempts"]) == 3
+    assert starts == []
