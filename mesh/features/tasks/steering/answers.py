@@ -20,6 +20,7 @@ from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
 from mesh.worknode.decisions import stops
 from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.state.record import CLOSED
 from mesh.worknode.state.store import STATUS
 
 
@@ -80,9 +81,9 @@ def _texts_left(context: Context, task: WorknodeId, closed: list[str]) -> set[st
 
 
 async def resume(context: Context, task: WorknodeId) -> None:
-    """Let a task go on whose questions have all been answered already, unless it has ended."""
+    """Let a task go on whose questions have all been answered, unless it is done or cancelled."""
     writer = writer_for(context, task)
-    if not context.node.replica.store.task_state(task).is_ended:
+    if context.node.replica.store.task_state(task).status not in CLOSED:
         await context.submit([*stops.lift(writer, stops.Asked), *writer.queued()])
     await _end_alerts(context, task)
 
