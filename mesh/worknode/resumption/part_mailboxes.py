@@ -209,7 +209,7 @@ class Mailboxes:
         part = latest_part(self.replica.store, self.address)
         needed = {reader, part.id, part.shifted(-1).id} if part.number else set()
         for position in positions_of(self.replica, reader):
-            for sender, latest in self._latest_parts().items():
+            for sender, latest in self._stream_ends():
                 needed.update(self._chain_after(sender, latest, position.until.get(sender, 0)))
         return needed
 
@@ -219,6 +219,25 @@ class Mailboxes:
         marker = marker_id(self.address, OF_RESTART)
         named = _registers(self.replica.store, marker, _SENT_TO)
         return {sender: part for sender, text in named if (part := _item(text))}
+
+    def _stream_ends(self) -> Iterator[tuple[str, WorknodeId]]:
+        """
+        Yield each sender, with the last part of its stream that can be read.
+
+        A revocation may have voided its latest part. That part is created again only after the task
+        has read the earlier ones again, so those must not wait for it.
+        """
+        store = self.replica.store
+        for sender, latest in self._latest_parts().items():
+            if was_created(store, latest):
+                yield sender, latest
+                continue
+            part = latest_part(store, self.address)
+            while part.number and store.exists(part.id):
+                if self._sent_to(part.id, sender).messages:
+                    yield sender, part.id
+                    break
+                part = part.shifted(-1)
 
     def _sent_by_all(self, mailbox: WorknodeId, only: str | None = None) -> dict[str, _Sent]:
         found: dict[str, _Sent] = {}
@@ -238,7 +257,7 @@ class Mailboxes:
         for sender, sent in self._sent_by_all(self.address).items():
             until = position.until.get(sender + _DIRECT, 0)
             streams[sender + _DIRECT] = [it for it in sent.messages if it.hlc > until]
-        for sender, latest in self._latest_parts().items():
+        for sender, latest in self._stream_ends():
             by_part = self._chain_after(sender, latest, position.until.get(sender, 0))
             # The messages in a part whose creation has not arrived are not applied yet. Leave the
             # stream out until then, or the position would move past them, and they would be lost.
@@ -275,7 +294,7 @@ class Mailboxes:
         """Yield a stream, a mailbox and the ids there, for each stream's last `KEYS_MAX`."""
         for sender, sent in self._sent_by_all(self.address).items():
             yield sender + _DIRECT, self.address, _keys(sent).stamps
-        for sender, latest in self._latest_parts().items():
+        for sender, latest in self._stream_ends():
             part = latest
             keys = _keys(self._sent_to(part, sender))
             count = 0

@@ -266,3 +266,32 @@ def test_triggers_fire_once_for_the_task_and_never_for_a_part(cluster, a, task):
     a.ask("redrive", node=task.id)
     serve(a, lambda task: task.receive())
     assert seen() == ["Saw completed Ana", "Saw failed Ana"]
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_a_chat_reads_all_messages_again_after_a_revocation_has_voided_its_parts(count):
+    def collect(task):
+        got = [*task.input, task.receive()]
+        return got if len(got) == count else task.restart(got)
+
+    with (
+        Cluster(["admin", "sender", "guest"], virtual=True, seed=1) as cluster,
+        cluster.connect("admin") as admin,
+        cluster.connect("sender") as sender,
+    ):
+        swarm = admin.create("Chats", kind="swarm").id
+        task = admin.create("chat", under=swarm, input=[]).id
+        cluster.converge()
+        cluster.partition("admin", ["sender", "guest"])
+        cluster.start("guest", lambda m: m.serve(collect, under=swarm))
+        for number in range(count):
+            sender.send(task, number)
+            cluster.sleep(5)
+        assert sender.show(task)["stage"] == "done"
+        cluster.kill("guest")
+        admin.ask("revoke", who="guest", yes=True)
+        cluster.heal()
+        cluster.sleep(20)
+        assert sender.show(task)["stage"] != "done"
+        cluster.start("admin", lambda m: m.serve(collect, under=swarm))
+        assert admin.result(task, timeout_s=120) == list(range(count))
