@@ -8,6 +8,10 @@ import urllib.request
 
 def probe(port: int, path: str, host: str = "localhost") -> str:
     request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Host": host})
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        text: str = answer.read().decode()
-        return text
+    try:
+        with urllib.request.urlopen(request, timeout=30) as answer:
+            return answer.read().decode()
+    except urllib.error.HTTPError as refusal:
+        # It holds the connection, and would fail whichever test runs when it is collected.
+        refusal.close()
+        raise

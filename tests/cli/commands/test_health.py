@@ -41,9 +41,8 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     }
     assert took["create"] == took["done"] == 1
     # DNS rebinding: a web page whose host name points here gets nothing.
-    with pytest.raises(urllib.error.HTTPError, match="400") as refusal:
+    with pytest.raises(urllib.error.HTTPError, match="400"):
         probe(port, "/metrics", host="evil.example")
-    refusal.value.close()
     assert json.loads(probe(port, "/health"))["healthy"]
     assert founded.run("stats", "--format", "prometheus").stdout.startswith("# HELP mesh_node_info")
     first, *_, last = founded.run("stats", "--format", "influx").stdout.splitlines()
