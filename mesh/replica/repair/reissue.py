@@ -11,7 +11,8 @@ The work is done in steps, so that links and interfaces are not blocked for long
 commit that also records the progress.
 
 Items keep their ids, which name the old key. Creating one with another author's key requires WRITE
-on its parent.
+on its parent. Only the old key may write their own fields, so an exclusive task's voters move to
+another register.
 
 A result counts only with a claim by the same key. If the old key's claim was replicated and still
 holds the task, the new key repeats that claim before it writes the result.
@@ -38,6 +39,7 @@ from capability.ops import (
     Create,
     Op,
     Payload,
+    Register,
     Removal,
     Result,
     WireDot,
@@ -63,7 +65,7 @@ from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.writer import Writer
-from mesh.worknode.state.record import CLAIMABLE, STUB
+from mesh.worknode.state.record import CLAIMABLE, REISSUED_VOTERS, STUB, VOTERS
 from mesh.worknode.state.store import Origin
 
 #: The old key's set-aside data entries, and which peers to wait for, as in a recovery.
@@ -293,7 +295,7 @@ class _Rewriter:
             self.lost += 1
             return 0, []
         self.lost += len(data.ops) - len(parsed_operations(data))
-        remaining = self.row_filter.remaining(entry, data)
+        remaining = [(at, _for_new_key(op)) for at, op in self.row_filter.remaining(entry, data)]
         if not remaining:
             return 0, []
         draft = [op for _, op in remaining]
@@ -409,6 +411,13 @@ class _Rewriter:
         return lane.at(seq) if lane is not None and 0 < seq <= len(lane) else b""
 
 
+def _for_new_key(op: Op) -> Op:
+    write = op.payload
+    if isinstance(write, Register) and (write.ns, write.name) == VOTERS[:2]:
+        return evolve(op, payload=evolve(write, ns=REISSUED_VOTERS[0]))
+    return op
+
+
 def already_reissued(
     row_filter: SealedRowFilter, author: NodeKey, entries: Sequence[Entry]
 ) -> list[tuple[int, int]]:
@@ -430,7 +439,7 @@ def already_reissued(
         n = entry_store.table.number.get(entry.id)
         data = entry_store.data_of(entry)
         if data is not None and (n is None or not entry_store.table.should_apply(n)):
-            ops = [op for _, op in row_filter.remaining(entry, data)]
+            ops = [_for_new_key(op) for _, op in row_filter.remaining(entry, data)]
             waiting[_fingerprint(data, ops)].append((at, _stamps(entry, ops)))
     matches: list[tuple[int, int]] = []
     for seq, entry_id in own if waiting else ():

@@ -43,6 +43,8 @@ EVICTED_MARK: Final = _CREATED | _CLAIMED | _FINISHED
 #: An exclusive task's voters, which only its creator can write, and their quorum certificates.
 VOTERS: Final[CellKey] = (NS_SELF, "_voters", REGISTER)
 PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
+#: The voters as the creator's new key writes them again. They count only without `VOTERS`.
+REISSUED_VOTERS: Final[CellKey] = (NS_WORK, "_voters", REGISTER)
 #: The voters' signed handovers to later groups.
 SUCCESSIONS: Final[CellKey] = (NS_WORK, "_successions", SET)
 #: Kinds that agents can claim.
@@ -160,7 +162,7 @@ class Worknode:
     def seats(self) -> tuple[Seat, ...]:
         """The successive sets of nodes whose majority picks this task's claimant, oldest first."""
         later = self.cells.get(SUCCESSIONS)
-        value = self.value(*VOTERS[:2])
+        value = self.value(*VOTERS[:2]) or self.value(*REISSUED_VOTERS[:2])
         named = value if isinstance(value, bytes) else b""
         if not isinstance(later, DotCell):
             return (Seat(named),)
