@@ -180,10 +180,11 @@ class Mailboxes:
         """Return the writes by which this node adds a message."""
         store = self.replica.store
         target = current_part(store, self.address)
-        if target == self.address:
-            return [message_write(target, key, text, None, traceparent)]
         sender = _sender(self.replica.author)
-        latest = self._latest_parts().get(sender)
+        latest = None if target == self.address else self._latest_parts().get(sender)
+        # A stream whose last part a revocation has voided must still lead to that part.
+        if target == self.address or (latest is not None and not was_created(store, latest)):
+            return [message_write(self.address, key, text, None, traceparent)]
         # While entries are missing, an earlier part can seem to be the current one. A stream must
         # not go back, so this node then keeps writing to its latest part.
         if latest is not None and _rank(store, latest) >= _rank(store, target):

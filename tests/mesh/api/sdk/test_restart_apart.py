@@ -268,11 +268,14 @@ def test_triggers_fire_once_for_the_task_and_never_for_a_part(cluster, a, task):
     assert seen() == ["Saw completed Ana", "Saw failed Ana"]
 
 
-@pytest.mark.parametrize("count", [3, 5])
-def test_a_chat_reads_all_messages_again_after_a_revocation_has_voided_its_parts(count):
+@pytest.mark.parametrize(("count", "sends_after_s"), [(3, 60), (5, 0), (5, 4), (5, 7)])
+def test_a_chat_reads_all_messages_again_after_a_revocation_has_voided_its_parts(
+    count, sends_after_s
+):
     def collect(task):
         got = [*task.input, task.receive()]
-        return got if len(got) == count else task.restart(got)
+        time.sleep(3)
+        return got if len(got) > count else task.restart(got)
 
     with (
         Cluster(["admin", "sender", "guest"], virtual=True, seed=1) as cluster,
@@ -287,11 +290,13 @@ def test_a_chat_reads_all_messages_again_after_a_revocation_has_voided_its_parts
         for number in range(count):
             sender.send(task, number)
             cluster.sleep(5)
-        assert sender.show(task)["stage"] == "done"
+        assert parts(sender, task) == count
         cluster.kill("guest")
         admin.ask("revoke", who="guest", yes=True)
         cluster.heal()
         cluster.sleep(20)
-        assert sender.show(task)["stage"] != "done"
+        assert parts(sender, task) == 0
         cluster.start("admin", lambda m: m.serve(collect, under=swarm))
-        assert admin.result(task, timeout_s=120) == list(range(count))
+        cluster.sleep(sends_after_s)
+        sender.send(task, count)
+        assert admin.result(task, timeout_s=120) == list(range(count + 1))
