@@ -13,6 +13,7 @@ back off exponentially.
 
 from __future__ import annotations
 
+import gc
 import math
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -592,6 +593,8 @@ class Driver[E: EnginePort]:
 
     async def _reload(self) -> bool:
         # Rebuild before any delay: the old engine has uncommitted state that must not be read.
+        # Engines have cycles, and a full disk would pile up the replaced ones between collections.
+        gc.collect()
         now = self._clock()
         try:
             with trio.CancelScope(shield=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 import signal
@@ -21,6 +22,7 @@ from mesh.core.errors import StorageError
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import Append, SetRegister
 from mesh.node.node import Node
+from mesh.replica.replica import Replica
 from mesh.storage import Home, SqliteStore
 from mesh.storage.wal import wal_of
 from tests.cli.machine import LOOPBACK_ONLY, Machine
@@ -271,3 +273,24 @@ async def test_power_loss_keeps_what_was_acknowledged(tmp_path: Path, junk: byte
         await converge(alpha, beta)
         assert alpha.replica.forked() == beta.replica.forked() == []
         assert beta.replica.writer.blocked == ""
+
+
+async def test_replaced_states_do_not_pile_up_while_the_disk_fails(tmp_path, monkeypatch):
+    def copies():
+        return sum(type(it) is Replica for it in gc.get_objects())
+
+    def refuse(*_):
+        raise StorageError("the disk is full")
+
+    _, b = await pair(tmp_path)
+    gc.collect()
+    before = copies()
+    async with up(b) as beta:
+        for _ in range(8):
+            with monkeypatch.context() as patch:
+                patch.setattr(SqliteStore, "commit", refuse)
+                with pytest.raises(StorageError):
+                    await write(beta, "refused")
+            await until(lambda: beta._parts.driver.failure is None, "the state is loaded again")
+            await write(beta, "accepted")
+        assert copies() <= before + 3
