@@ -156,7 +156,7 @@ class GraphRun:
         # Stores and servers keep data under this id, so no run of another task may have it.
         return str(uuid.uuid5(uuid.NAMESPACE_OID, f"{self.journal.task_id} {key}"))
 
-    @cached_property
+    @property
     def config(self) -> RunnableConfig:
         """What LangGraph is given with the input. Available once the step has begun."""
         config = self._call.config
