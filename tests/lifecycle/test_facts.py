@@ -4,13 +4,15 @@ from random import Random
 
 import pytest
 
-from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
-from mesh.core.writes import Append
+from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, NS_WORK
+from mesh.core.writes import Append, SetRegister
 from mesh.features.landing.revert_records import merges_of
 from mesh.features.reporting.finished.outcomes import outcome_of
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.operations.context import Context
+from mesh.worknode.lifecycle.delivery import DELIVERED, HOLD, LANDED
 from mesh.worknode.lifecycle.encoding import HISTORY, Kind, encode_fact
+from mesh.worknode.lifecycle.goals import JUDGEMENT
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.lifecycle.writer import HistoryWriter
@@ -53,6 +55,16 @@ async def test_malformed_facts_break_no_reader_and_keep_no_node_writing(seed):
         for it in world.machines.values()
     )
     assert first == second
+
+
+@pytest.mark.parametrize("name", [DELIVERED, HOLD, LANDED, JUDGEMENT])
+async def test_a_register_of_a_task_that_was_never_claimed_breaks_no_reader(name):
+    _, machine, _ = await begun(STARTS["delivered"])
+    task = (await machine.call("create", title="Never claimed"))["id"]
+    await machine.submit([SetRegister(id_bytes(task), NS_PLAIN, name, None)])
+    await reconcile(machine)
+    assert not machine.history(task).deliveries
+    assert machine.stage(task) == "ready"
 
 
 async def test_a_fact_needs_the_permission_and_the_result_that_it_claims():

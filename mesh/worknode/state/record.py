@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import WorknodeId
 from capability.ops import MODE_CONSENSUS, NS_COMMENT, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
 from capability.succession import Seat, seats
 from crdt.cells import (
@@ -63,15 +63,6 @@ _AGENTS_MAX: Final[CellKey] = (NS_PLAIN, "agents_max", REGISTER)
 _LINKS: Final[frozenset[CellKey]] = frozenset(
     {(NS_PLAIN, "depends_on", SET), (NS_PLAIN, "blocks", SET)}
 )
-
-
-def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
-    """Always raise; a placeholder callback that a task without operations never calls."""
-    raise AssertionError("the log entry order was requested for a task that has no operations")
-
-
-#: The state of every item without task operations. Never modified.
-INITIAL_STATE: Final = TaskState(_no_order)
 
 
 @statically_frozen
@@ -139,7 +130,7 @@ class Worknode:
                 self._state_inputs = made_of
             return self._task_state
         if not self.steps:
-            return INITIAL_STATE
+            return TaskState(order)
         self._task_state = TaskState.replay(self.steps, order)
         self._state_inputs = ()
         return self._task_state

@@ -45,7 +45,6 @@ from mesh.worknode.state.origins import Origin, Origins
 from mesh.worknode.state.page_store import PageStore
 from mesh.worknode.state.record import (
     CLAIMABLE,
-    INITIAL_STATE,
     STUB,
     Creation,
     Worknode,
@@ -407,7 +406,7 @@ class Store:
         If the task was never claimed, its `status` field applies instead of the status here.
         """
         record = self.worknodes.get(node)
-        return INITIAL_STATE if record is None else record.task_state(self.order)
+        return TaskState(self.order) if record is None else record.task_state(self.order)
 
     def key(self, key: CellKey) -> CellKey:
         """Intern a cell key: a million fields share about a hundred keys."""
