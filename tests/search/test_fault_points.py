@@ -1,5 +1,8 @@
 """One task on real nodes, with each fault of each host at each point of the task's run."""
 
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+
 import pytest
 
 from tests.search.running import play_in_child
@@ -21,17 +24,25 @@ FAULTS = {
 }
 
 
+@pytest.fixture(scope="module")
+def player():
+    """A process that can fork safely. Those of pytest have threads."""
+    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
+        yield pool
+
+
 @pytest.mark.parametrize("is_binding", [True, False], ids=["majority", "only once"])
 @pytest.mark.parametrize("new_hosts", [None, ["c"]], ids=["one list", "changed list"])
 @pytest.mark.parametrize("host", ["a", "b"])
 @pytest.mark.parametrize("fault", FAULTS)
-def test_no_point_of_a_run_breaks_a_rule(fault, host, new_hosts, is_binding):
+def test_no_point_of_a_run_breaks_a_rule(player, fault, host, new_hosts, is_binding):
     arguments, remedy = FAULTS[fault]
     for at in POINTS_S:
         events = [(at, fault, host, *arguments), (at + FAULT_S, remedy, host)]
         if new_hosts:
             events.append((at + 1, "name_hosts", "c", new_hosts))
-        outcome = play_in_child(scenario(PROGRAM, *events, is_binding=is_binding))
+        played = scenario(PROGRAM, *events, is_binding=is_binding)
+        outcome = player.submit(play_in_child, played).result()
 
         assert outcome.violations == [], f"at {at} s"
         assert outcome.history["pays"]
