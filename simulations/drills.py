@@ -573,7 +573,7 @@ DRILLS: Final[dict[str, Drill]] = {
         plant("mesh.replica.write.stubs:LateWrites", "stubs", always_return([])),
         _PRUNING,
         ("late writes",),
-        seed=2,
+        seed=1,
     ),
     "secret kept": Drill(
         "redacted text stays in kept entries (`mesh.replica.pruning.blanking`)",
