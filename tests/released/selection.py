@@ -7,6 +7,17 @@ from pathlib import Path
 from typing import NamedTuple
 
 INTERFACES = ("tests/cli", "tests/mesh/api")
+#: These run the README, the guides and the examples.
+MANUAL = (
+    "tests/test_examples.py",
+    "tests/test_guides.py",
+    "tests/test_manual.py",
+    "tests/test_service_guide.py",
+    "tests/test_steering_guide.py",
+    "tests/test_transcripts.py",
+    "tests/mesh/features/access/test_guide.py",
+    "tests/mesh/worker/forge/test_guide.py",
+)
 #: These decide when a test runs and how its commands start, but not what it checks.
 HARNESS = (
     "tests/cli/fork_server.py",
@@ -43,7 +54,7 @@ def pytest_collection_modifyitems(config, items):
     left_out = set(listing.read_text().splitlines()) if listing else set()
     chosen, others = [], []
     for item in items:
-        is_public = item.nodeid.startswith(INTERFACES) or "machine" in item.fixturenames
+        is_public = item.nodeid.startswith(INTERFACES + MANUAL) or "machine" in item.fixturenames
         path, name = item.path.relative_to(old), item.originalname
         is_due = is_public and (new is None or has_changed(old, new, path, name))
         (chosen if is_due and item.nodeid not in left_out else others).append(item)

@@ -1,9 +1,9 @@
 """
-Run the last release's tests of commands, HTTP and the SDK against the working tree.
+Run the last release's tests of commands, HTTP, the SDK and the manual against the working tree.
 
     python -m tests.released.suite [--changed] [--turn=N] [PATHS AND OPTIONS OF PYTEST]
 
-They run in a copy of the tree whose `tests` and `docs` are the release's, with the edits of
+They run in a copy of the tree whose tests, manual and examples are the release's, with the edits of
 `accepted.toml`. There, `selection.py` chooses among them.
 """
 
@@ -22,10 +22,11 @@ import pytest
 
 from tests.cli.machine import ROOT
 from tests.released.release import COMMITS, LATEST
-from tests.released.selection import INTERFACES, has_changed_file
+from tests.released.selection import INTERFACES, MANUAL, has_changed_file
 from tests.turns import left_out_today
 
 HERE = Path(__file__).parent
+_OF_RELEASE = ("tests", "docs", "examples", "README.md")
 KINDS = ("wording", "added_key", "correction", "internal")
 #: How a file outside `INTERFACES` that may run commands is recognized without importing it.
 _RUNS_COMMANDS = re.compile(r"\bMachine\b|\b(?:running|founded|machine)\.(?:ok|run|fails)\(")
@@ -89,14 +90,13 @@ def _git(*arguments):
 
 
 def _assemble(folder):
-    listed = _git(
-        "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests", ":!docs"
-    )
+    others = (f":!{path}" for path in _OF_RELEASE)
+    listed = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard", *others)
     for name in os.fsdecode(listed).split("\0"):
         if (ROOT / name).is_file():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, folder / name)
-    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests", "docs", "README.md")
+    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], *_OF_RELEASE)
     with zipfile.ZipFile(io.BytesIO(exported)) as archive:
         archive.extractall(folder)
     shutil.copy(HERE / "selection.py", folder / "tests/released")
@@ -142,7 +142,8 @@ def main(arguments):
             sys.exit(f"this needs a clone with commit {COMMITS[LATEST][:7]}: git fetch --unshallow")
         except ValueError as error:
             sys.exit(f"tests/released/accepted.toml: {error}")
-        paths = _changed_paths(folder) if "--changed" in arguments else _paths(folder)
+        whole = sorted({*_paths(folder), *MANUAL})
+        paths = _changed_paths(folder) if "--changed" in arguments else whole
         if not paths:
             print("None of the release's tests has changed.")
             return 0
