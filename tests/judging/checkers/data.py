@@ -7,7 +7,8 @@ from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import History
 from tests.judging.ledger import Line
 
-ENDED_STAGES = {"done", "cancelled", "Pruned", "pruned_task"}
+PRUNED_STAGES = {"Pruned", "pruned_task"}
+ENDED_STAGES = {"done", "cancelled", *PRUNED_STAGES}
 
 
 @checker
@@ -36,6 +37,9 @@ def durable_tasks(history: History) -> Findings:
             continue
         elif stage == "cancelled":
             yield Finding(f"{key} is cancelled, but no person has cancelled it")
+        elif stage in PRUNED_STAGES and history.of(key, "undone"):
+            # A failed task is pruned once its `on_failure` has undone it.
+            continue
         elif stage in ENDED_STAGES and not history.has_finished(key):
             yield Finding(f"{key} is {stage}, but was neither finished nor cancelled")
 
