@@ -249,6 +249,9 @@ class Shop(Feature):
             self.look_at_locks(FOUNDER)
             # A kill may have left a charge's outcome unknown.
             self.world.act("no", FOUNDER, ALL)
+            waits = (founder.show(it["id"])["wait"] or {} for it in unfinished)
+            if any(it.get("code") == "tickets_lost" for it in waits):
+                founder.ask("resume", node=f"/{APP}", once=True)
             self.world.cluster.sleep(LOOK_PERIOD_S)
         for task in unfinished:
             why = "; ".join(str(it["why"]) for it in founder.ask("why", node=task["id"]))
