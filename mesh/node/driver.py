@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import gc
 import math
+import sys
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -79,6 +80,9 @@ _UNGATHERED: Final = 5
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
+#: By this share the process may grow between reloads before its garbage is collected, which stops
+#: the whole of it.
+PILED_UP_MAX: Final = 0.1
 #: After a failed commit, the node makes a trial write this often, of about the size of a large
 #: write. An idle node would otherwise never learn that it can write again. Guesses.
 TRIAL_S: Final = 5.0
@@ -179,6 +183,8 @@ class Driver[E: EnginePort]:
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
     _failures: int = 0
+    #: The process's blocks of memory at the first reload, or after the last collection.
+    _blocks: int = 0
     _trial_at_s: float = math.inf
     _ticked_ms: int = 0
     _gather_until_s: float = -math.inf
@@ -593,8 +599,7 @@ class Driver[E: EnginePort]:
 
     async def _reload(self) -> bool:
         # Rebuild before any delay: the old engine has uncommitted state that must not be read.
-        # Engines have cycles, and a full disk would pile up the replaced ones between collections.
-        gc.collect()
+        self._free_replaced_engines()
         now = self._clock()
         try:
             with trio.CancelScope(shield=True):
@@ -614,6 +619,13 @@ class Driver[E: EnginePort]:
         if self._recorder is not None:
             self._recorder.loaded(now)
         return True
+
+    def _free_replaced_engines(self) -> None:
+        """Engines have cycles, so a full disk would pile them up until Python's rare collection."""
+        if self._blocks and sys.getallocatedblocks() > self._blocks * (1 + PILED_UP_MAX):
+            gc.collect()
+            self._blocks = 0
+        self._blocks = self._blocks or sys.getallocatedblocks()
 
     async def _refuse_for(self, pause_s: float) -> None:
         assert self.failure is not None

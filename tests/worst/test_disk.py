@@ -282,6 +282,8 @@ async def test_replaced_states_do_not_pile_up_while_the_disk_fails(tmp_path, mon
     def refuse(*_):
         raise StorageError("the disk is full")
 
+    # These states are tiny beside the process of the tests.
+    monkeypatch.setattr("mesh.node.driver.PILED_UP_MAX", 0)
     _, b = await pair(tmp_path)
     gc.collect()
     before = copies()
