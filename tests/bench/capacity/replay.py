@@ -33,7 +33,9 @@ from capability.limits import HEADS_MAX
 from capability.ops import OP_RESULT, Create
 from crdt.codec import encode
 from crdt.hlc import COUNTER_BITS
-from mesh.worknode.syntax.text import id_text
+
+# The last release runs this module too, and defines the function elsewhere.
+from mesh.operations.context import id_text
 
 #: The msgpack header of a data entry's body, an array of seven.
 _BODY_START: Final = b"\x97"
