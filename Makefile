@@ -179,6 +179,7 @@ forge-tools: $(READY)
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)
+	@$(call install,.[http-fuzz])
 	@$(PIP) install --editable '.[fuzz]' || echo "no fuzzer for this Python: not fuzzed" >&2
 	@touch $@
 
