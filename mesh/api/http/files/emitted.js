@@ -6,6 +6,8 @@ import { visible } from './visible.js';
 
 const POLL_MS = 1000;
 const RECONNECT_MS = 200;
+/** Items are gathered for this long. Drawing a long text for each token would freeze a slow browser. */
+const GATHER_MS = 50;
 /** Beyond this many characters, the page drops its oldest steps. */
 const CHARACTERS_MAX = 300_000;
 
@@ -26,12 +28,14 @@ async function follow(element, node, start) {
   const steps = new Map();
   let after = start;
   let over = false;
+  const gathered = [];
   const take = (batch) => {
     ({ cursor: after, over } = batch);
     if (!batch.items.length) return;
     if (element.hidden) element.append(h('h3', {}, 'Emitted'), list);
     element.hidden = false;
-    show(list, steps, batch.items);
+    if (!gathered.length) setTimeout(() => show(list, steps, gathered.splice(0).flat()), GATHER_MS);
+    gathered.push(batch.items);
   };
   while (element.isConnected && !over) {
     try {
