@@ -261,6 +261,18 @@ def test_parallel_runs_are_kept_apart_by_their_prompts_or_steps(framework, desk,
 
 def test_a_run_for_another_prompt_gets_no_stored_run_in_silence(framework, desk):
     agent = framework(*desk.async_tools())
+    orders = iter([1, 2, 2, 2])
+
+    async def handler(task):
+        await agent.run(plan([refund_of(next(orders))]))
+
+    assert desk.run(handler).stage == ("failed" if desk.replay else "done")
+    assert "'agent support' was stored with other arguments" in desk.warnings()[0]
+    assert not (desk.replay and desk.refunds)
+
+
+def test_a_loop_that_skips_a_stored_run_pays_once_and_is_reported(framework, desk):
+    agent = framework(*desk.async_tools())
     unpaid = [1, 2]
 
     async def handler(task):
@@ -268,8 +280,13 @@ def test_a_run_for_another_prompt_gets_no_stored_run_in_silence(framework, desk)
             await agent.run(plan([refund_of(order)]))
             unpaid.remove(order)
 
-    assert desk.run(handler).stage == ("failed" if desk.replay else "done")
-    assert "'agent support' was stored with other arguments" in desk.warnings()[0]
+    # A framework that runs in a branch of its own finds the second run by its prompt.
+    shown = desk.run(handler)
+    assert len(set(desk.refunds)) == len(desk.refunds)
+    assert "'agent support'" in desk.warnings()[0]
+    if desk.replay and shown.stage != "failed":
+        assert len(desk.refunds) == 2
+        assert [flag["code"] for flag in shown["flags"]] == ["steps_mixed"]
 
 
 @pytest.mark.parametrize("entry", ["run", "sync"])
