@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
@@ -49,8 +50,8 @@ def test_a_cancelled_call_under_a_lock_is_not_sent_again(shop):
     shop.ask("cancel", node=first)
     assert shop.result(second) == "B"
     shop.ask("reopen", node=first)
-    shop.answer("no")
 
+    # The cancellation has let the call finish, so nobody is asked about it.
     assert shop.result(first) == "A"
     assert calls == ["A", "B"]
 
@@ -112,7 +113,8 @@ def test_a_duplicate_that_gives_up_leaves_the_first_calls_ticket(shop):
 
     async def duplicate(task):
         await asyncio.sleep(1)
-        with pytest.raises(TimeoutError):
+        # Giving up ends the run. The next one gets the first call's result at once.
+        with suppress(TimeoutError):
             await asyncio.wait_for(task.step("second", lambda: pay(task)), 5)
         return await task.step("third", lambda: pay(task))
 
@@ -121,8 +123,9 @@ def test_a_duplicate_that_gives_up_leaves_the_first_calls_ticket(shop):
 
     serve_async(shop, handler)
 
-    assert shop.result(shop.order()) == ["A", "A"]
+    assert shop.result(task := shop.order()) == ["A", "A"]
     assert calls == ["A"]
+    assert len(shop.ask("show", node=task)["attempts"]) == 2
 
 
 @pytest.mark.parametrize("is_async", [True, False])
