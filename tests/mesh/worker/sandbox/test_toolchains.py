@@ -320,12 +320,12 @@ def test_a_companys_certificate_works(user, setting, command):
     put(user.served / "page", "")
     put(user.served / "shop.git/info/refs", f"{'1' * 40}\trefs/heads/main")
     put(user.served / "shop.git/HEAD", "ref: refs/heads/main")
-    # Through a proxy, npm compares a certificate for an address with the name `localhost`.
+    # Through a proxy, npm compares a certificate for an address with the proxy's own host.
     user.site.sh(
         f"""
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key \\
           -out company.pem -subj /CN=shop \\
-          -addext subjectAltName=IP:{ADDRESS},DNS:localhost 2>/dev/null
+          -addext subjectAltName=IP:{ADDRESS},IP:127.0.0.1 2>/dev/null
         mkdir certs; ln -s ../company.pem certs/$(openssl x509 -hash -noout -in company.pem).0
         """,
         user.home,
