@@ -18,7 +18,6 @@ pytestmark = pytest.mark.timeout(900)
 PROGRAMS = Path(__file__).parent / "ledgers"
 BATCHES = 16
 HANDLERS_PER_BATCH = 25
-RELEASE_RERUNS_MAX = 2
 
 
 def faults_on(source, program, *arguments):
@@ -45,13 +44,7 @@ def test_generated_handlers(batch):
     program = ("handlers.py", batch, HANDLERS_PER_BATCH)
     released = faults_on(release_source(LATEST), *program)
     assert [] in released.values()
-    current = faults_on(ROOT, *program)
-    # A stop races with the storing of a step, so the release may have been right by luck.
-    for _ in range(RELEASE_RERUNS_MAX):
-        if new_faults(released, current):
-            again = faults_on(release_source(LATEST), *program)
-            released = {case: faults or again[case] for case, faults in released.items()}
-    assert new_faults(released, current) == {}
+    assert new_faults(released, faults_on(ROOT, *program)) == {}
 
 
 @pytest.mark.slow
