@@ -167,6 +167,20 @@ def test_one_name_is_one_lock_in_all_swarms_of_an_app(shop):
     assert document == ["a", "b", "c"]
 
 
+@pytest.mark.parametrize("is_plain_first", [True, False])
+def test_a_plain_task_shares_its_lock_with_a_declared_sibling(shop, is_plain_first):
+    work = shop.app.handler(name="work", swarm="Model")(lambda task: None)
+    work.submit(shop.m, None)
+    makers = [
+        lambda: shop.m.create("By hand", under=work.path, lock="doc").id,
+        lambda: work.submit(shop.m, None, lock="doc"),
+    ]
+    first, second = (make() for make in (makers if is_plain_first else makers[::-1]))
+    assert [shop.m.show(it).stage for it in (first, second)] == ["ready", "waiting"]
+    shop.m.cancel(first)
+    assert shop.m.show(second).stage == "ready"
+
+
 def test_a_cancelled_swarm_keeps_no_lock_from_the_rest_of_its_app(shop):
     slow = shop.app.handler(name="slow", swarm="Model")(lambda task: None)
     fast = shop.app.handler(name="fast")(lambda task: "done")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.backlog.endings import Left
-from mesh.worknode.backlog.locks import Lock, Locks, Member, Place, begun_hlc
+from mesh.worknode.backlog.locks import Lock, Locks, Member, Place, begun_hlc, locks_for
 from mesh.worknode.backlog.task import Row
 from mesh.worknode.decisions.stops import (
     OFFER,
@@ -40,20 +40,19 @@ class LockLines:
         """Return the other task that has a lock which *task*, or a task above it, needs."""
         for item in (task, *ancestors_of(self._tasks.store, task)) if self.lines else ():
             # The lock of a task that has ended no longer holds its subtasks back.
-            if (item == task or item in self.lines) and (lock := self.of(item)):
+            for lock in self.of(item) if item == task or item in self.lines else ():
                 holder = self.lines.holder(lock)
                 if holder not in {None, item}:
                     return holder
         return None
 
-    def of(self, task: WorknodeId) -> Lock | None:
-        """Return the lock that a task itself names, as of the last `refresh`."""
+    def of(self, task: WorknodeId) -> tuple[Lock, ...]:
+        """Return the locks that a task itself names, as of the last `refresh`."""
         row = self._rows.get(task)
         if row is None or row.lock is None or row.parent is None or not row.is_task:
-            return None
+            return ()
         parent = lineage(self._tasks.store, task)[1] if row.parent == TRASH else row.parent
-        scope = declared.scope_of(self._tasks.store, parent) if row.named_handler else parent
-        return Lock(scope, row.lock)
+        return locks_for(self._tasks.store, parent, row.lock, is_declared=bool(row.named_handler))
 
     def has_lock(self, task: WorknodeId) -> bool:
         """Whether *task*, or a task above it, holds or awaits a lock."""
@@ -74,12 +73,12 @@ class LockLines:
 
         Returns the tasks that may now inherit another urgency from their line.
         """
-        lock = self.of(node)
-        if lock is None and node not in self.lines:
+        locks = self.of(node)
+        if not locks and node not in self.lines:
             return ()
-        place = None if lock is None else self._place_in_line(node)
-        member = Member(lock, place, self._tasks.order.urgencies[node]) if lock and place else None
-        former_first = self.lines.first_in_line(node)
+        place = self._place_in_line(node) if locks else None
+        member = Member(locks, place, self._tasks.order.urgencies[node]) if place else None
+        former_firsts = self.lines.firsts(node)
         turned = self.lines.place(node, member)
         for task in turned:
             for item in (task, *self._tasks.links.subtree(task)):
@@ -87,7 +86,7 @@ class LockLines:
                     self._tasks.order.place(item, self._tasks.order.urgencies[item])
         if not turned:
             return ()
-        return filter(None, (*turned, former_first, self.lines.first_in_line(node)))
+        return (*turned, *former_firsts, *self.lines.firsts(node))
 
     def _place_in_line(self, task: WorknodeId) -> Place | None:
         """A task that has begun keeps its place, and one that cannot begin yet lets others pass."""

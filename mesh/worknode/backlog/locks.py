@@ -19,6 +19,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
+from mesh.worknode.items.declared import scope_of
 from mesh.worknode.items.overlaps import revived_hlc
 from mesh.worknode.lifecycle.duplicates import was_given_back
 from mesh.worknode.state.store import Store
@@ -31,6 +32,19 @@ class Lock(NamedTuple):
 
     scope: WorknodeId
     name: str
+
+
+def locks_for(
+    store: Store, parent: WorknodeId, name: str, *, is_declared: bool
+) -> tuple[Lock, ...]:
+    """
+    Return the locks that a task below *parent* needs.
+
+    A declared task needs that of its siblings too, which may be plain. It has the same place in
+    both lines, so two tasks never wait for each other.
+    """
+    scope = scope_of(store, parent) if is_declared else parent
+    return (Lock(parent, name),) if scope == parent else (Lock(scope, name), Lock(parent, name))
 
 
 class Place(NamedTuple):
@@ -82,9 +96,9 @@ def _started_hlcs(store: Store, task: WorknodeId) -> list[int]:
 
 
 class Member(NamedTuple):
-    """A task's lock, its place in that line, and its urgency."""
+    """A task's locks, its place in each of their lines, and its urgency."""
 
-    lock: Lock
+    locks: tuple[Lock, ...]
     place: Place
     urgency: int
 
@@ -108,38 +122,41 @@ class Locks:
         line = self._lines.get(lock)
         return line[0].task if line else None
 
-    def first_in_line(self, task: WorknodeId) -> WorknodeId | None:
-        """Return the holder of the lock in whose line *task* is; None if it is in no line."""
-        return self.holder(self._members[task].lock) if task in self._members else None
+    def firsts(self, task: WorknodeId) -> list[WorknodeId]:
+        """Return the first task of each line in which *task* stands."""
+        member = self._members.get(task)
+        return [self._lines[lock][0].task for lock in member.locks] if member else []
 
     def waits(self, task: WorknodeId) -> bool:
         """Whether *task* is in a line, and not the first."""
-        return task in self._members and self.first_in_line(task) != task
+        return any(first != task for first in self.firsts(task))
 
     def most_urgent_behind(self, task: WorknodeId) -> WorknodeId | None:
-        """Return the most urgent task that waits for the lock which *task* holds."""
-        if self.first_in_line(task) != task:
-            return None
-        ranked = self._by_urgency[self._members[task].lock]
-        return next((other for _, other in ranked if other != task), None)
+        """Return the most urgent task that waits for a lock which *task* holds."""
+        member = self._members.get(task)
+        held = [lock for lock in member.locks if self.holder(lock) == task] if member else []
+        behind = (it for lock in held for it in self._by_urgency[lock][:2] if it[1] != task)
+        return min(behind, default=(0, None))[1]
 
     def place(self, task: WorknodeId, after: Member | None) -> set[WorknodeId]:
-        """Move a task into, within or out of a line. Return those whose `waits` may change."""
+        """Move a task into, within or out of its lines. Return those whose `waits` may change."""
         before = self._members.get(task)
         if before == after:
             return set()
-        locks = {member.lock for member in (before, after) if member is not None}
-        holders = {self.holder(lock) for lock in locks}
+        locks = {lock for member in (before, after) if member for lock in member.locks}
+        holders = {(lock, self.holder(lock)) for lock in locks}
         if before is not None:
             del self._members[task]
-            _remove(self._lines, before.lock, before.place)
-            _remove(self._by_urgency, before.lock, (before.urgency, task))
+            for lock in before.locks:
+                _remove(self._lines, lock, before.place)
+                _remove(self._by_urgency, lock, (before.urgency, task))
         if after is not None:
             self._members[task] = after
-            insort(self._lines.setdefault(after.lock, []), after.place)
-            insort(self._by_urgency.setdefault(after.lock, []), (after.urgency, task))
-        holders ^= {self.holder(lock) for lock in locks}
-        return {task, *filter(None, holders)}
+            for lock in after.locks:
+                insort(self._lines.setdefault(lock, []), after.place)
+                insort(self._by_urgency.setdefault(lock, []), (after.urgency, task))
+        holders ^= {(lock, self.holder(lock)) for lock in locks}
+        return {task, *(holder for _, holder in holders if holder)}
 
 
 def _remove(lines: dict[Lock, list[Any]], lock: Lock, entry: tuple[Any, ...]) -> None:
