@@ -61,7 +61,7 @@ def test_a_run_has_the_cases_of_its_turn_and_says_how_many_it_leaves_out():
         return subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
 
     if not (omitted := left_out_today(0)):
-        pytest.skip("needs git and a clone that contains the last release")
+        pytest.skip("needs git and a clone with its recent history")
     whole, in_turn = collect(), collect("--turn=0")
     missing = {line for line in whole if "::" in line} - set(in_turn)
     assert missing and missing == omitted & set(whole)
