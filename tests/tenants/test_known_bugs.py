@@ -112,8 +112,8 @@ def test_removing_the_holders_frees_each_slot_and_lock_once(operation):
         for holder in holders:
             app.m.ask(operation, node=holder.id)
         app.sleep(30)
-        # A lock passes on last, so the third lock's first task may get a slot before that.
-        assert sorted(runs.numbers("x")) in ([0, 0, 1, 1], [0, 0, 0, 1])
+        # A lock passes on last, so the third lock's first task gets the first free slot.
+        assert runs.numbers("x") == [0, 0, 0, 1]
 
 
 def test_a_changed_limit_applies_at_once():

@@ -31,9 +31,9 @@ def faults(ending, worker):
     # The other ledgers depend on timing, and can differ between two runs of one version.
     if ledger.case.place not in _IN_ORDER or ledger.case.control == "timeout" or ending.was_apart:
         return found
-    # So does the place of a cut after a stop, which races with the storing of a step.
+    # A stop races with the storing of a step, and so decides whether a later cut follows an outage.
     cuts = sorted(ledger.case.cuts, key=lambda cut: cut.point)
-    if not worker.replay and any(cut.kind == "stop" for cut in cuts[:-1]):
+    if not worker.replay and ledger.case.outages and any(it.kind == "stop" for it in cuts[:-1]):
         return found
     # The manual does not promise these for every handler, but a program may rely on them.
     if ending.end != "done":
