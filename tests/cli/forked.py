@@ -49,6 +49,7 @@ _MESH = str(Path(sys.executable).with_name("mesh"))
 _PR_SET_CHILD_SUBREAPER = 36
 _SERVERS: dict[Path, tuple[subprocess.Popen, str]] = {}
 _SERVER_ENV = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
+_FIRST_NETWORK = os.open("/proc/self/ns/net", os.O_RDONLY) if IS_ENABLED else -1
 _LOCK = threading.RLock()
 _execute_child = subprocess.Popen._execute_child
 _PARAMETERS = signature(_execute_child)
@@ -249,7 +250,7 @@ def _start_server(source: Path) -> tuple[subprocess.Popen, str]:
     folder = tempfile.mkdtemp(prefix="mesh-fork-", dir="/tmp")
     room = " " * ROOM_BYTES
     token = _wants_fork.set(False)
-    with socket.socket(socket.AF_UNIX) as listener:
+    with _in_first_network(), socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{folder}/socket")
         listener.listen()
         program = Path(__file__).with_name("fork_server.py")
@@ -264,6 +265,16 @@ def _start_server(source: Path) -> tuple[subprocess.Popen, str]:
     _wants_fork.reset(token)
     atexit.register(_end_server, process, folder)
     return process, f"{folder}/socket"
+
+
+@contextmanager
+def _in_first_network() -> Iterator[None]:
+    """Leave the test's own network namespace, if it has one. What stays there is killed with it."""
+    with Path("/proc/thread-self/ns/net").open() as own, ExitStack() as stack:
+        if not os.path.sameopenfile(own.fileno(), _FIRST_NETWORK):
+            os.setns(_FIRST_NETWORK)
+            stack.callback(os.setns, own)
+        yield
 
 
 def _end_server(process: subprocess.Popen, folder: str) -> None:

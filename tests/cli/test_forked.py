@@ -5,10 +5,12 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.cli import forked
+from tests.mesh.worker.sandbox.site import own_network
 
 pytestmark = pytest.mark.skipif(not forked.IS_ENABLED, reason="processes are not forked here")
 
@@ -60,3 +62,15 @@ def test_a_shell_gets_its_output_and_exit_code_and_can_signal_it(tmp_path):
         assert process.stdout.readline() == b"up\n"
         process.terminate()
         assert process.wait() == 7
+
+
+@pytest.mark.netns
+def test_the_server_stays_out_of_the_network_of_the_test_that_starts_it(monkeypatch):
+    """A test kills whatever is left in its network."""
+    monkeypatch.setattr(forked, "_SERVERS", {})
+    program = "import mesh, os; print(os.readlink('/proc/self/ns/net'))"
+    with own_network():
+        network = subprocess.check_output([sys.executable, "-c", program], text=True).strip()
+        assert network == str(Path("/proc/thread-self/ns/net").readlink())
+    ((server, _),) = forked._SERVERS.values()
+    assert Path(f"/proc/{server.pid}/ns/net").samefile("/proc/thread-self/ns/net")
