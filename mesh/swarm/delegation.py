@@ -229,7 +229,7 @@ class Delegation:
         store = self.backlog.store
         if self._changed is None:
             self._changed = store.follow_rarely()
-            self._changed.update(store.unfinished())
+            self._changed.update(store.unfinished_with(OPT_IN))
         backlog.refresh()
         changed = store.notable(self._changed)
         self._changed.clear()

@@ -199,7 +199,7 @@ async def keep_settling(node: Node) -> None:
 
     async def step() -> float | None:
         await node.settled()
-        changed = feed.take_notable(node.replica.store)
+        changed = feed.take_notable(node.replica.store, LISTS[1])
         slices = TimeSlices(node)
         for item in changed:
             await slices.next()

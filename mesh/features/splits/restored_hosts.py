@@ -27,7 +27,7 @@ async def keep_noting(node: Node) -> None:
         if node.replica.writer.blocked:
             return _PERIOD_S
         store = node.replica.store
-        swarms = [item for item in store.unfinished() if store.cell(item, LISTS) is not None]
+        swarms = [it for it in store.unfinished_with(LISTS[1]) if store.cell(it, LISTS) is not None]
         for item in dict.fromkeys((store.root, *swarms)):
             if _is_only_host(node, item) and lost_ms(node.replica.store, item) < at_ms:
                 # A host without WRITE must not keep every barrier from passing.

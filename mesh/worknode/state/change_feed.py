@@ -43,14 +43,14 @@ class ChangeFeed:
             self.changed = store.follow_rarely() if rarely else store.follow()
         return True
 
-    def take_notable(self, store: Store) -> list[WorknodeId]:
+    def take_notable(self, store: Store, *prefixes: str) -> list[WorknodeId]:
         """
         Remove the changed items, and return those that are not routine, sorted.
 
-        For a new store, all unfinished items count as changed.
+        For a new store, the items of `Store.unfinished_with` these *prefixes* count as changed.
         """
         if self.attach(store):
-            self.changed.update(store.unfinished())
+            self.changed.update(store.unfinished_with(*prefixes))
         changed = sorted(store.notable(self.changed))
         self.changed.clear()
         return changed

@@ -625,6 +625,19 @@ class Store:
         packed = self.worknodes.packed_matching(lambda mark: not has_finished_flag(mark))
         return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.still_indexed))))
 
+    def unfinished_with(self, *prefixes: str) -> list[WorknodeId]:
+        """
+        Return the `unfinished` items that may have a field whose name has one of the *prefixes*.
+
+        It searches the bytes of a packed record, and so may also find a value.
+        """
+        found, wanted = [], [prefix.encode() for prefix in prefixes]
+        for node in self.unfinished():
+            packed = self.worknodes.packed(node)
+            if packed is None or any(map(packed.__contains__, wanted)):
+                found.append(node)
+        return found
+
     def is_flagged_finished(self, node: WorknodeId) -> bool:
         """Return whether an item is stored serialized and flagged as finished."""
         return has_finished_flag(self.worknodes.mark(node) or 0)

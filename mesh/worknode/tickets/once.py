@@ -37,12 +37,14 @@ from mesh.worknode.state.record import Worknode
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
 
+#: The names of all these fields begin with this.
+PREFIX: Final = "_once_"
 #: The logs with the tickets of an address. A step's key chooses one, so that a call reads few
 #: records even after many others. One log for each step would slow down every view of the task.
-_LOGS: Final[tuple[CellKey, ...]] = tuple((NS_WORK, f"_once_{n:02x}", LOG) for n in range(256))
+_LOGS: Final[tuple[CellKey, ...]] = tuple((NS_WORK, f"{PREFIX}{n:02x}", LOG) for n in range(256))
 _ANY_LOG: Final = frozenset(_LOGS)
 #: On a task: why its run waits.
-_WAIT: Final = (NS_PLAIN, "_once_wait")
+_WAIT: Final = (NS_PLAIN, f"{PREFIX}wait")
 
 
 @define

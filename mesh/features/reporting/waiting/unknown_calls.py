@@ -93,7 +93,7 @@ def with_due_calls(node: Node) -> list[WorknodeId]:
     known = node.services.get(_Candidates)
     candidates = {
         *known.tasks,
-        *(address_of(store, it) for it in known.feed.take_notable(store)),
+        *(address_of(store, it) for it in known.feed.take_notable(store, once.PREFIX)),
         *store.worknodes.finished.linking_to(store.root, UNKNOWN_CALL),
     }
     calls = {task: unsettled_calls(node.replica, task) for task in filter(store.exists, candidates)}

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
+from contextvars import ContextVar
 from math import inf
 from random import Random
 
 import pytest
+import trio
+import trio.testing
 
 from mesh.core.errors import LocalError, Precondition
 from mesh.core.progress import report_progress_to
@@ -18,9 +21,15 @@ from mesh.features.index.usage_sums import usage_below
 from mesh.features.landing import last_landing
 from mesh.features.query import durations, listing, reports, sql
 from mesh.features.reporting.finished.plain_tasks import PlainTasks, read_plain
+from mesh.features.reporting.waiting import unknown_calls
+from mesh.features.runs.once_questions import keep_closing
+from mesh.features.splits.host_lists import keep_settling
 from mesh.features.tree import task_history
 from mesh.operations import timeslice
 from mesh.worknode.items.view import walk
+from mesh.worknode.state import record_cache
+from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.workload import disable_backoff, routine_work, work
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import REPOSITORY, delivered, land, merge_of
@@ -75,6 +84,16 @@ async def finish(member, count, **options):
         await member.do("claim", "bo", node=task)
         await member.do("usage_record", "bo", node=task, cost=0.25)
         await member.do("done", "bo", node=task, result="Sold")
+
+
+async def packed_store(member, monkeypatch):
+    """Return the store with all records packed, as after a start."""
+    await member.node.settled()
+    store = member.node.replica.store
+    monkeypatch.setattr(record_cache, "HOT_MAX", 0)
+    store.worknodes.cool()
+    assert not store.worknodes.hot()
+    return store
 
 
 async def calls_of(member, operation, **arguments):
@@ -197,6 +216,41 @@ async def test_what_is_kept_equals_a_fresh_value(anna, seed):
         for task, known in plain._known.items():
             assert known == read_plain(anna.node, task, is_done=known.is_done)
         await anna.do("report")
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_a_search_of_packed_records_misses_no_field(anna, monkeypatch, seed):
+    await work(anna, Random(seed), [], 60)
+    store = await packed_store(anna, monkeypatch)
+    fields = {it: {key[1] for key in store.worknodes[it].cells} for it in store.unfinished()}
+    names = set().union(*fields.values())
+    assert len(names) > 5
+    for name in names:
+        assert {it for it in fields if name in fields[it]} <= {*store.unfinished_with(name[:6])}
+
+
+async def test_services_of_rare_fields_decode_no_plain_task_at_their_start(anna, monkeypatch):
+    tasks = {id_bytes(await anna.new(f"open {number}")) for number in range(8)}
+    await packed_store(anna, monkeypatch)
+    read, get = set(), record_cache.RecordCache.get
+
+    def noting(records, item):
+        if is_watched.get():
+            read.add(item)
+        return get(records, item)
+
+    # The node's other services began before this, and so do not see it.
+    is_watched = ContextVar("is_watched", default=False)
+    monkeypatch.setattr(record_cache.RecordCache, "get", noting)
+    is_watched.set(True)
+    async with trio.open_nursery() as services:
+        services.start_soon(keep_closing, anna.node)
+        services.start_soon(keep_settling, anna.node)
+        await trio.testing.wait_all_tasks_blocked()
+        services.cancel_scope.cancel()
+    anna.node.services.get(unknown_calls._Candidates).feed = ChangeFeed()
+    assert unknown_calls.with_due_calls(anna.node) == []
+    assert read.isdisjoint(tasks)
 
 
 async def test_a_plain_task_is_flagged_once_its_project_or_it_has_changed(anna):
