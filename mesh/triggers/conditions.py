@@ -70,7 +70,9 @@ class ConditionEvaluator:
         if predicate is None:
             find = partial(resolve, self.view.replica)
             parsing = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
-            predicate = self._predicates[trigger.node] = Predicate(trigger.condition, parsing)
+            predicate = self._predicates[trigger.node] = Predicate(
+                trigger.condition, parsing, trigger.has_stage_words
+            )
         return predicate
 
 

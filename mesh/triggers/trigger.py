@@ -43,6 +43,9 @@ KEY: Final = "_schedule_key"
 #: The times from which a condition reads tasks' stages; the earliest counts. Releases up to 0.10.0
 #: stored such conditions without evaluating them, and an upgrade must not fire for all of history.
 STAGES_SINCE: Final = "_stages_since_ms"
+#: In that set: words such as `open` select stages. They matched nothing in 0.11.0, whose triggers
+#: would otherwise fire for their whole past.
+WITH_STAGE_WORDS: Final = -1
 _STAGE: Final = re.compile(r"(?<![\w:])stage\b")
 #: The trigger types: a schedule, a condition that becomes true, a due date, or inactivity.
 TYPES: Final = ("cron", "event", "deadline", "idle")
@@ -112,6 +115,10 @@ class Trigger:
         """Whether it is an app's trigger of `on_failure`, and can start nothing else."""
         is_apps = self.node == trigger_id(self.place, self.hooked_handler)
         return is_apps and not self.program and self.action.keys() == {CREATE_ON_FAILURE}
+
+    @property
+    def has_stage_words(self) -> bool:
+        return self.stages_since_ms == WITH_STAGE_WORDS
 
 
 def names_stage(condition: str) -> bool:

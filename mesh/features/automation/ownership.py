@@ -34,6 +34,7 @@ from mesh.triggers.trigger import (
     PROGRAM,
     SETTINGS,
     STAGES_SINCE,
+    WITH_STAGE_WORDS,
     Trigger,
     approval_of,
     names_stage,
@@ -94,7 +95,7 @@ def _check_change(
     if (hold := _hold_before_change(context, trigger_id)) is not None:
         yield SetRegister(trigger_id, own_ns, OWED, owed_value(hold.firing))
     if names_stage(str(changed.get("condition"))):
-        yield AddToSet(trigger_id, NS_PLAIN, STAGES_SINCE, 0)
+        yield AddToSet(trigger_id, NS_PLAIN, STAGES_SINCE, WITH_STAGE_WORDS)
     if token is not None and not token.is_browser:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
         yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, token.expires_ms)

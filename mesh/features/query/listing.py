@@ -277,6 +277,8 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
                 f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
+        for word in (word for condition in conditions for word in condition.unknown_stages):
+            context.warn(f"{word!r:.60} is not a task stage; use {', '.join(['open', *Stage])}")
     _warn_of_missing_values(context, columns, rows)
     _warn_if_full(context, rows, "narrow the query, or continue with --past and the last id")
     return rows

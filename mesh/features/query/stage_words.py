@@ -1,4 +1,4 @@
-"""The words by which a listing selects stages: their names, and those that other output prints."""
+"""How `--stage` and `--status` select stages, and the columns of `mesh backlog`."""
 
 from __future__ import annotations
 
@@ -9,21 +9,14 @@ from capability.ids import WorknodeId
 from mesh.core.errors import UsageError
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.obstacles import column_of
-from mesh.worknode.lifecycle.stage import Stage
+from mesh.worknode.lifecycle.stage import OPEN_STAGES, STAGE_WORDS, Stage
 from mesh.worknode.syntax.fuzzy_match import as_choice
 
-_OPEN: Final = frozenset(Stage) - {Stage.DONE, Stage.CANCELLED}
 #: The columns of `mesh backlog` that are no stage. They select by the task's obstacle.
 _COLUMNS: Final = frozenset({"later", "stuck"})
 _WORDS: Final[Mapping[str, frozenset[Stage]]] = {
-    **{stage.value: frozenset({stage}) for stage in Stage},
-    **dict.fromkeys(("open", *sorted(_COLUMNS)), _OPEN),
-    **dict.fromkeys(("claimed", "in_progress"), frozenset({Stage.RUNNING})),
-    **dict.fromkeys(("completed", "landed"), frozenset({Stage.DONE})),
-    "pending": frozenset({Stage.READY, Stage.WAITING}),
-    "delivered": frozenset({Stage.REVIEW, Stage.LANDING}),
-    "in_review": frozenset({Stage.REVIEW}),
-    "canceled": frozenset({Stage.CANCELLED}),
+    **STAGE_WORDS,
+    **dict.fromkeys(_COLUMNS, OPEN_STAGES),
 }
 #: The words that `--status` takes for stages too, since no status of a task means them.
 _NOT_STATUSES: Final = frozenset(
@@ -58,7 +51,7 @@ def stage_filter(context: Context, words: Iterable[str]) -> Callable[[WorknodeId
     def matches(item: WorknodeId) -> bool:
         now_ms = node.now().wall_ms
         stage = node.tasks.stage(item, now_ms)
-        if stage in stages or not columns or stage not in _OPEN:
+        if stage in stages or not columns or stage not in OPEN_STAGES:
             return stage in stages
         return column_of(node.tasks.waits.obstacle(item, now_ms)) in columns
 

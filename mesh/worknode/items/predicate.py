@@ -23,6 +23,7 @@ from mesh.core.errors import UsageError
 from mesh.worknode.items.compose import NEW
 from mesh.worknode.items.parsing import ParseContext, parse
 from mesh.worknode.items.schema import Field, ValueType
+from mesh.worknode.lifecycle.stage import STAGE_WORDS
 from mesh.worknode.syntax.fuzzy_match import (
     FIELD_ALIASES,
     as_choice,
@@ -79,6 +80,12 @@ class FieldRef:
     schema: Field | None
 
 
+#: A user's own field of this name comes first.
+_STAGE: Final = FieldRef(
+    "stage", lambda view: view["fields"].get("stage") or view.get("stage"), Field("stage")
+)
+
+
 def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
     """
     Resolve a field name, across all kinds.
@@ -96,8 +103,7 @@ def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
         for declared in kind.fields
     }
     if name == "stage" and name not in known:
-        # A user's own field of this name comes first.
-        return FieldRef(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
+        return _STAGE
     name = name if name in known else FIELD_ALIASES.get(as_choice(name), name)
     if name not in known and not name.startswith(NEW):
         all_names = sorted({*known, *_VIEW_FIELDS})
@@ -121,6 +127,10 @@ class Predicate:
 
     text: str
     parsing: ParseContext
+    #: Whether `stage = open` and the like select stages, as they do for `--stage`.
+    has_stage_words: bool = True
+    #: The values of `stage` that select none. An item's own field may still have them.
+    unknown_stages: list[str] = field(factory=list, init=False)
     #: Names that no kind declares. An item may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.
@@ -277,6 +287,10 @@ class Predicate:
             # An item without a status equals a text without a word.
             statuses = (text,) if as_choice(text) else ()
             return self._only_with(statuses, lambda view: self._has_status(view, text))
+        if field_ref is _STAGE and sign in _EQUAL and self.has_stage_words:
+            if as_choice(text) not in STAGE_WORDS:
+                self.unknown_stages.append(text)
+            return lambda view: _has_stage(view, text) == (sign != "!=")
         expected = self._read(field_ref, text)
         if sign in _EQUAL:
             return lambda view: _is_like(get(view), expected) == (sign != "!=")
@@ -334,6 +348,12 @@ def _is_like(value: Json, expected: Json) -> bool:
     return value == expected or (
         value is not None and _number(value) == _number(expected) is not None
     )
+
+
+def _has_stage(view: View, word: str) -> bool:
+    if own := view["fields"].get("stage"):
+        return _is_like(own, word)
+    return view.get("stage") in STAGE_WORDS.get(as_choice(word), ())
 
 
 def _contains(value: Json, needle: str) -> bool:

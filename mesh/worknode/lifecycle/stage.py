@@ -9,6 +9,7 @@ the `status` field, whose values are fixed by the stored logs.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
@@ -30,6 +31,18 @@ class Stage(StrEnum):
     CANCELLED = "cancelled"
 
 
+OPEN_STAGES: Final = frozenset(Stage) - {Stage.DONE, Stage.CANCELLED}
+#: The words that select stages: their names, and those that other output prints.
+STAGE_WORDS: Final[Mapping[str, frozenset[Stage]]] = {
+    **{stage.value: frozenset({stage}) for stage in Stage},
+    "open": OPEN_STAGES,
+    **dict.fromkeys(("claimed", "in_progress"), frozenset({Stage.RUNNING})),
+    **dict.fromkeys(("completed", "landed"), frozenset({Stage.DONE})),
+    "pending": frozenset({Stage.READY, Stage.WAITING}),
+    "delivered": frozenset({Stage.REVIEW, Stage.LANDING}),
+    "in_review": frozenset({Stage.REVIEW}),
+    "canceled": frozenset({Stage.CANCELLED}),
+}
 #: The stage that follows from each status that ends a task.
 END_STAGES: Final = {
     "completed": Stage.DONE,

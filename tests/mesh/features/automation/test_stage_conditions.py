@@ -7,6 +7,7 @@ import pytest
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
+from mesh.triggers.trigger import WITH_STAGE_WORDS
 from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock
@@ -62,6 +63,20 @@ async def test_it_fires_once_for_a_failure_and_again_after_a_redrive(tmp_path, c
         await anna.do("redrive", node=task)
         await fail(anna, task)
         assert await fired(anna) == ["Index", "Index"]
+
+
+@pytest.mark.parametrize(("mark", "expected"), [(WITH_STAGE_WORDS, ["Index"]), (0, [])])
+async def test_a_word_for_a_stage_fires_but_not_for_the_past_of_an_old_trigger(
+    tmp_path, clock, monkeypatch, mark, expected
+):
+    monkeypatch.setattr("mesh.features.automation.ownership.WITH_STAGE_WORDS", mark)
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        trigger = await add(anna, clock, "stage = completed")
+        await anna.new("Open")
+        await anna.do("done", node=await anna.new("Index"))
+        assert await fired(anna) == expected
+        assert len((await anna.do("trigger_test", node=trigger))["firings"]) == len(expected)
 
 
 @pytest.mark.parametrize("limited", ["task", "swarm"])

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.worknode.lifecycle.stage import STAGE_WORDS
 from tests.mesh.features.members import Member, mesh_of
 
 
@@ -110,3 +111,28 @@ async def test_an_imported_deferred_task_holds_back_its_subtasks(tmp_path: Path)
         assert await titles(anna, "ready") == ""
         await anna.do("reopen", node=blog)
         assert await titles(anna, "ready") == "Feed"
+
+
+async def test_a_condition_takes_the_words_of_the_stage_option(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+
+        async def found(**query):
+            return {task["title"] for task in await anna.do("list", kind="task", **query)}
+
+        await anna.new("ready")
+        for operation in ("claim", "done", "cancel", "pause"):
+            await anna.do(operation, node=await anna.new(operation))
+        for word in (*STAGE_WORDS, "In Progress"):
+            selected = await found(stage=word)
+            assert await found(where=f"stage == {word}") == selected
+            assert await found(where=f"stage != {word}") == await found() - selected
+        assert await found(where="stage = open") == {"ready", "claim", "pause"}
+
+        await anna.new("lead", set={"new:stage": "lead"})
+        assert await found(where="stage in (lead, completed)") == {"lead", "done"}
+        assert "lead" not in await found(where="stage = open")
+        assert anna.context.warnings == []
+        assert await found(where="stage = runing") == set()
+        (warning,) = anna.context.warnings
+        assert "'runing' is not a task stage" in warning
