@@ -117,7 +117,7 @@ def previous_folder(repository: Repository) -> str:
     It may be relative to the checkout.
     """
     values = repository.setting("core.hooksPath")
-    if _is_redirected(repository):
+    if values and _is_redirected(repository):
         values = [*values[:-1], *filter(None, repository.setting(_PREVIOUS))]
     if not values:
         return str(repository.common / "hooks")
