@@ -10,6 +10,7 @@ from tests.released import typed_agents
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import release_python
 from tests.released.typed_agents import ORDERS
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 READ = """
@@ -48,3 +49,12 @@ def test_a_batch_that_is_submitted_again_after_the_upgrade_pays_nothing_twice(tm
             "name": "Zoë",
             "email": None,
         }
+
+
+def test_an_old_node_reads_the_stages_of_a_new_trigger(tmp_path):
+    with mixed_mesh(tmp_path) as (new, old):
+        new.ok("trigger", "add", "event", "stage = done", "--create", "Check {title}")
+        converge(new, old)
+        new.ok("down")
+        old.ok("done", old.ok("create", "Index")["id"])
+        wait_until(lambda: old.ok("list", "--where", "title = 'Check Index'"), pause_s=0.5)
