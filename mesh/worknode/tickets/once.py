@@ -37,7 +37,7 @@ from mesh.worknode.state.record import Worknode
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
 
-#: The names of all these fields begin with this.
+#: The name of each field for `once` steps begins with this.
 PREFIX: Final = "_once_"
 #: The logs with the tickets of an address. A step's key chooses one, so that a call reads few
 #: records even after many others. One log for each step would slow down every view of the task.
