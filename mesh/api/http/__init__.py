@@ -9,6 +9,8 @@ Connections and callers:
 
 - `app` assembles the application, and has `POST /v1/op/NAME`.
 - `listener` accepts TCP connections, and `proxy` relays a connection to the HTTP server.
+  `header_inserter` names that connection in each request.
+- `admission` refuses calls at a stop and waits for the others. `open_call` says when each one ends.
 - `auth` checks the token, rejects other hosts and web origins, and sets the security headers.
 - `token_handlers` creates and revokes tokens, and issues the web UI's sign-in codes.
 - `request` reads a request's body and caller, and builds the response.

@@ -17,10 +17,11 @@ import trio
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
-from starlette.types import Send
+from starlette.types import Receive, Scope, Send
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
+from mesh.api.http.open_call import OpenCall
 from mesh.api.http.request import (
     HEADERS,
     authorized_arguments,
@@ -52,12 +53,13 @@ class Streamed(StreamingResponse):
         super().__init__(parts, media_type=media_type, headers=headers)
         self._run = run
 
-    async def stream_response(self, send: Send) -> None:
+    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        OpenCall.of(scope).begin_stream()
         # Run it outside the iterator: a disconnect abandons the iterator at a `yield`, which would
         # leave its tasks to the garbage collector.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run)
-            await super().stream_response(send)
+            await self.stream_response(send)
             nursery.cancel_scope.cancel()
 
 

@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from mesh.api.calls import BODY_S_MAX, Calls, operation_of, read_json, timeout_error, too_long_error
 from mesh.api.http.auth import TOKEN
+from mesh.api.http.open_call import OpenCall
 from mesh.api.sdk.errors import error_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure, status_of
@@ -120,6 +121,14 @@ def with_error_responses(endpoint: Endpoint) -> Endpoint:
     return handle
 
 
+async def perform_for(
+    calls: Calls, request: Request, operation: Operation, args: object
+) -> tuple[dict[str, Any], int]:
+    """Perform an operation as the request's caller, and return its JSON response and status."""
+    OpenCall.of(request.scope).begin_operation(operation)
+    return await calls.call(operation, args, token_of(request))
+
+
 async def call_operation(calls: Calls, request: Request, name: str, args: dict[str, Any]) -> Any:
     """
     Perform the API operation *name* as the HTTP request's caller, and return its result.
@@ -130,7 +139,7 @@ async def call_operation(calls: Calls, request: Request, name: str, args: dict[s
     present = {key: value for key, value in args.items() if value is not None}
     arguments = authorized_arguments(request, operation, present)
     with calls.slot(with_request_size(request, operation)):
-        document, status = await calls.call(operation, arguments, token_of(request))
+        document, status = await perform_for(calls, request, operation, arguments)
     if "error" in document:
         raise error_of({**document, "status": status})
     request.scope.setdefault(_WARNINGS, []).extend(document.get("warnings", ()))
