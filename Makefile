@@ -192,7 +192,7 @@ LONG = --dist load --maxschedchunk=1 --timeout=3600 --ignore=tests/mutants \
 # come first, so a run that resumes has tried them. SLICE=n runs one part, and keeps the record.
 slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools
 	@test -e .slow/passed || $(MAKE) --no-print-directory newest-packages
-	MESH_SIM_SEED=1 $(PYTEST) $(LONG) -m 'slow and not search' --resume=.slow/passed \
+	$(PYTEST) $(LONG) -m 'slow and not search' --resume=.slow/passed \
 	  $(if $(RESUME),--resume-after-changes) $(if $(SLICE),--slice=$(SLICE))
 
 # Users get the newest versions of our dependencies, so this tries them in a new environment.

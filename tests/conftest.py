@@ -2,10 +2,8 @@
 
 import os
 import signal
-import subprocess
 import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -57,6 +55,8 @@ settings.load_profile("default")
 #: Examples of each property in the profile `search`, per minute of the time budget.
 EXAMPLES_PER_MINUTE = 5
 TEMPORARY_CHARACTERS_MAX = 20
+#: The first seed of every gate, so that a run can be repeated. `make seeds` draws new ones.
+GATE_SEED = "1"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -68,20 +68,9 @@ def pytest_configure(config: pytest.Config) -> None:
     # Tests bind sockets below `tmp_path`, and a Mac's temporary folder leaves no room for that.
     if len(os.path.realpath(tempfile.gettempdir())) > TEMPORARY_CHARACTERS_MAX:
         os.environ["TMPDIR"] = tempfile.tempdir = "/tmp"
-    # Worker processes inherit the variable, so all use the same seed.
-    os.environ.setdefault("MESH_SIM_SEED", str(_seed_of_commit(config.rootpath)))
+    os.environ.setdefault("MESH_SIM_SEED", GATE_SEED)
     examples = max(100, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))
     settings.register_profile("search", settings.get_profile("search"), max_examples=examples)
-
-
-def _seed_of_commit(root: Path) -> int:
-    """Each commit tries other seeds, and a second run of a commit repeats the first."""
-    try:
-        words = ["git", "rev-parse", "HEAD"]
-        commit = subprocess.check_output(words, cwd=root, stderr=subprocess.DEVNULL)
-    except FileNotFoundError, subprocess.CalledProcessError:
-        return 0
-    return int(commit[:8], 16)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,8 +1,8 @@
 """
 The test tiers: no marker (`make test`), `full` (`make test-full`) and `slow` (`make slow`).
 
-`quick_tier.py` and `slow_tier.py` add those markers by rule. These tiers are gates: they give one
-commit the same cases in every run. A slow test that is also marked `search` looks for new faults on
+`quick_tier.py` and `slow_tier.py` add those markers by rule. These tiers are gates: they have the
+same cases and seeds in every run. A slow test that is also marked `search` looks for new faults on
 new seeds, and `make seeds` runs it instead.
 
 A *campaign* is a search that uses the fixture `campaign` or `share_s`. Campaigns run last, and
