@@ -2,7 +2,7 @@
 A member that is upgraded late, so that a current node gets new entries of an old release.
 
     with late_member(tmp_path, "0.5.0") as machines:
-        ...  # The hub runs `PEER`, which still works with the member.
+        ...  # The hub runs the last release that works with the member.
         machines.part()
         ...  # The hub is current, and refuses the member. Each writes to its own copy.
         machines.rejoin()
@@ -16,8 +16,10 @@ from attrs import define
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.ports import free_port
 from tests.released.mixed import converge
-from tests.released.release import PEER, ReleasedMachine
+from tests.released.release import PEER, SINCE_0_11, ReleasedMachine
 from tests.waiting import wait_until
+
+_PEER_OF_ALL_EARLIER = "0.11.0"
 
 
 @define
@@ -57,7 +59,8 @@ def upgraded(machine, *options):
 @contextlib.contextmanager
 def late_member(folder, release, *terms):
     """Yield a hub, and a member that runs *release* and has joined with a ticket of *terms*."""
-    hub, member = ReleasedMachine(folder / "hub", PEER), ReleasedMachine(folder / "old", release)
+    hub = ReleasedMachine(folder / "hub", PEER if release in SINCE_0_11 else _PEER_OF_ALL_EARLIER)
+    member = ReleasedMachine(folder / "old", release)
     listen = ("--listen", f"127.0.0.1:{free_port()}", "--no-mdns")
     machines = Machines(hub, member, listen)
     try:

@@ -1,5 +1,5 @@
 """
-A service for the rolling upgrade, by the user docs of 0.11.0: `python ledger_service.py HOME FILE`.
+A service for the rolling upgrade, by the user docs of 0.12.0: `python ledger_service.py HOME FILE`.
 
 Each effect is a line of the ledger FILE, with the version of the program that has caused it.
 """

@@ -9,7 +9,7 @@ import mesh
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin
 from tests.released.late_member import late_member
-from tests.released.release import REFUSED, ReleasedMachine
+from tests.released.release import PEER, REFUSED, ReleasedMachine
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
@@ -66,7 +66,7 @@ def test_a_refused_member_sends_its_writes_after_its_upgrade(tmp_path, release):
         assert not check["ok"]
         [problem] = check["problems"]
         assert "old" in problem["found"] and "stop the workers" in problem["remedy"]
-        wait_until(lambda: "needs 0.11.0 or later" in json.dumps(old.ok("status")), "its status")
+        wait_until(lambda: f"needs {PEER} or later" in json.dumps(old.ok("status")), "its status")
 
         task = old.ok("create", "Offline")["id"]
         old.ok("done", task, "--result", "made apart")
@@ -84,7 +84,7 @@ def test_a_join_of_an_earlier_release_fails_at_once_and_leaves_its_ticket_valid(
         hub.ok("init")
         hub.ok("up", *LOOPBACK_ONLY)
         join = ("join", hub.ok("invite")["tickets"][0], *LOOPBACK_ONLY)
-        assert "needs 0.11.0 or later" in old.fails(6, *join)["message"]
+        assert f"needs {PEER} or later" in old.fails(6, *join)["message"]
         new.ok(*join)
     finally:
         for machine in (hub, old, new):

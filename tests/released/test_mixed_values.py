@@ -1,4 +1,4 @@
-"""The details of typed values change no id, key, ticket or state hash of 0.11.0."""
+"""Typed values keep each id, key, ticket and state hash of the last release."""
 
 import json
 from dataclasses import replace
@@ -23,10 +23,10 @@ with mesh.connect(home=sys.argv[1]) as m:
 def test_a_batch_that_is_submitted_again_after_the_upgrade_pays_nothing_twice(tmp_path):
     effects = []
     app, sell, pack = typed_agents.shop(effects.append)
-    with mixed_mesh(tmp_path, "0.11.0") as (new, old), mesh.connect(home=new.home) as m:
+    with mixed_mesh(tmp_path) as (new, old), mesh.connect(home=new.home) as m:
         app.swarm(m)
         converge(new, old)
-        ids = json.loads(release_python("-P", typed_agents.__file__, old.home, release="0.11.0"))
+        ids = json.loads(release_python("-P", typed_agents.__file__, old.home))
         converge(new, old)
 
         assert typed_agents.submit(m, sell, pack) == ids
@@ -37,7 +37,6 @@ def test_a_batch_that_is_submitted_again_after_the_upgrade_pays_nothing_twice(tm
         app.serve(m, until_empty=True, linger=0)
         assert (sell.map(m, ORDERS, key="march"), effects) == (["Zoë", "Zoë"], [])
 
-        # A node of 0.11.0 stores the details of an input, a step, a ticket and a result unread.
         sale = sell.submit(m, replace(ORDERS[0], id=7))
         app.serve(m, until_empty=True, linger=0)
         packed = pack.submit(m, ORDERS[1])
@@ -45,7 +44,7 @@ def test_a_batch_that_is_submitted_again_after_the_upgrade_pays_nothing_twice(tm
         converge(new, old)
         assert effects == ["look up 7", "pay 7", "pack 7", "pack 1"]
         assert old.ok("show", sale)["stage"] == "needs_answer"
-        assert json.loads(release_python("-c", READ, old.home, packed, release="0.11.0")) == {
+        assert json.loads(release_python("-c", READ, old.home, packed)) == {
             "name": "Zoë",
             "email": None,
         }

@@ -69,7 +69,6 @@ async def test_a_home_gives_the_releases_answers(tmp_path, monkeypatch, seed):
 
         await ask("search", text="index")
         released = await answers(ask)
-    released["health"]["tasks"] = released["health"].pop("landing")
     # This version may have further checks.
     current["health"] = {name: current["health"][name] for name in released["health"]}
     assert current == released

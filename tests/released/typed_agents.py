@@ -1,5 +1,5 @@
 """
-An app whose values have details now, and had none in 0.11.0: `python typed_agents.py HOME`.
+An app whose values have details: `python typed_agents.py HOME`.
 
 The program submits its batches, serves them until each sale asks a question, and prints the ids.
 """

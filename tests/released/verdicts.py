@@ -18,11 +18,7 @@ from capability.errors import FormError
 from capability.ids import CLASS_OWN, CLASS_SHARED, TRASH, worknode_id
 from capability.permissions import ALL
 from mesh.replica.state.authorize import authorize_op
-
-try:
-    from mesh.worknode.state.origins import Origin, Origins
-except ModuleNotFoundError:  # As in 0.11.0.
-    from mesh.worknode.origins import Origin, Origins
+from mesh.worknode.state.origins import Origin, Origins
 
 ROOT, UNKNOWN, AUTHOR = b"r" * 16, b"u" * 16, b"a" * 32
 ODD = (

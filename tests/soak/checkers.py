@@ -116,8 +116,8 @@ def second_half(samples: list[Line]) -> dict[str, tuple[float, float]]:
 def final_health(history: History) -> Findings:
     for health in history["final_health"]:
         for check, found in health["problems"]:
-            # That check names flagged tasks, which do need a person. 0.11.0 calls it `landing`.
-            if check not in {"tasks", "landing"}:
+            # That check names flagged tasks, which do need a person.
+            if check != "tasks":
                 yield Finding(f"{health['host']} still says {check}: {found}")
     for alert in history["open_alert"]:
         yield Finding(f"an alert is still open: {alert['title']}")

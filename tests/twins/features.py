@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 import mesh
+from capability import ops
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
@@ -175,22 +176,27 @@ class Eviction(Feature):
         return task in store.worknodes.finished
 
 
-class WithoutEcho(Feature):
-    """No status write follows a claim, release or result, as for a member that has only CLAIM."""
+class WithEcho(Feature):
+    """A status write follows each claim, release and result, as in the logs up to 0.12.0."""
 
-    name = "without_echo"
-    may_differ = (MayDiffer("The log has fewer writes", "audit.entries.did.* history.*"),)
+    name = "with_echo"
+    may_differ = (MayDiffer("The log has more writes", "audit.entries.did.* history.*"),)
     stage = "done"
 
     def in_force(self) -> AbstractContextManager[object]:
-        def allow(planner: Planner, perms: int) -> None:
-            planner.task_ops.check_permission(perms)
-            planner.echoes = False
+        plain = Planner.operations
 
-        return patch.object(Planner, "allow", allow)
+        def operations(planner: Planner, write, drafted, group):
+            for op in plain(planner, write, drafted, group):
+                yield op
+                if op.code in ops.TASK_OPS:
+                    status = ops.Register(*STATUS, planner.store.task_state(op.node).status)
+                    yield ops.Op(ops.OP_REGISTER, 0, op.node, ((0, len(group.ops) - 1),), status)
+
+        return patch.object(Planner, "operations", operations)
 
     def has_touched(self, store: Store, task: WorknodeId) -> bool:
-        return store.register(task, *STATUS) is None
+        return store.register(task, *STATUS) is not None
 
 
 class Streams(Feature):
@@ -471,7 +477,7 @@ PLAIN = Feature()
 FEATURES = (
     Restart(),
     Eviction(),
-    WithoutEcho(),
+    WithEcho(),
     Streams(),
     Linger(),
     Tenants(),

@@ -19,7 +19,7 @@ from mesh.worknode.lookup.names import short_id
 from mesh.worknode.swarms.tenants import task_reference
 from mesh.worknode.syntax.text import iso
 
-#: Nodes of 0.11.0 tell only their own questions, so they have no rank among the senders of these.
+#: Part of the digest by which the nodes choose one sender, so every release must use this word.
 TOPIC: Final = "questions"
 #: An older question raises no alert, or a node that joins would send the whole queue of approvals.
 _AGE_MS_MAX: Final = 86_400_000

@@ -16,7 +16,6 @@ from capability.errors import FormError
 from capability.ids import CLASS_OWN, CLASS_SHARED, TRASH, NodeKey, WorknodeId, own_key, worknode_id
 from capability.limits import KEY_BYTES_MAX, KILLS_MAX, NAME_BYTES_MAX, POSITION_BYTES_MAX
 from capability.ops import NS_CONFIG, NS_PLAIN, Op, WireDot
-from capability.permissions import WRITE
 from capability.values import check_value
 from crdt.cells import MULTI, SET, CellKey, Dot, DotCell, dot_entry
 from crdt.classes import define, field
@@ -104,21 +103,9 @@ class Planner:
     #: The origins of the items that this request creates.
     fresh: dict[WorknodeId, Origin] = field(factory=dict)
     task_ops: TaskOpPlanner = field(init=False)
-    #: Whether task operations also write the resulting status.
-    echoes: bool = True
 
     def __attrs_post_init__(self) -> None:
         self.task_ops = TaskOpPlanner(self.store, self.author, self.session)
-
-    def allow(self, perms: int) -> None:
-        """
-        Check the grant's permissions *perms* against the request's task operations.
-
-        Raises Denied if the request releases another node's claim without the right to. With write
-        permission, task operations will also write the task's status field.
-        """
-        self.task_ops.check_permission(perms)
-        self.echoes = bool(perms & WRITE)
 
     def check(self, writes: Sequence[Write]) -> None:
         """
@@ -280,8 +267,6 @@ class Planner:
             yield drafted
         elif (op := self.operation(write, group.cite, group.facts.hlc)) is not None:
             yield op
-            if self.echoes and op.code in ops.TASK_OPS:
-                yield self.task_ops.echo(op.node, len(group.ops) - 1)
 
     def _is_final(self, write: Write, drafted: Op) -> bool:
         """Whether neither the entry's timestamp nor an earlier operation can change a draft."""

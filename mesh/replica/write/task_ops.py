@@ -154,16 +154,6 @@ class TaskOpPlanner:
                     return None
                 return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
 
-    def echo(self, node: WorknodeId, index: int) -> Op:
-        """
-        Return a write of a task's status field, to follow a claim, release or result of the task.
-
-        *index* is that operation's position in the same entry. This release reads no such echo,
-        but 0.11.0 dates a task's end by it. Stop writing it once `OLDEST` has passed 0.11.0.
-        """
-        status = self.store.task_state(node).status
-        return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
-
     def status_write(self, write: SetRegister, cite: Citer, age: int) -> Op:
         """
         Return the operation for setting a task's status by hand, undoing its result or claim.

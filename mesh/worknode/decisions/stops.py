@@ -11,11 +11,11 @@ a new stop, which a resume must have seen too.
 keeps a task from something, and `put` and `lift` write them. A stop undoes nothing: work that has
 landed on a machine which had not seen it stays done.
 
-`put` and `lift` also write the registers `_pause`, `_question` and `status`, which 0.11.0 needs,
-and leave a *mark* in the same entry. A write of 0.5.0 or earlier has no mark, nor has one under a
-grant that is limited to fields. If such a write is a register's last, the register counts in place
-of the set: there the clock decides. Otherwise the set counts, and `mirror_writes` repairs the
-registers after a race.
+`put` and `lift` also write the registers `_pause`, `_question` and `status`, and leave a *mark* in
+the same entry. A grant that is limited to fields can write only those registers, and no mark, as
+did 0.5.0 and earlier. So every release reads the set only if the last write of the registers has a
+mark. Otherwise the registers count, and there the clock decides. `mirror_writes` repairs them after
+a race, since people and triggers read `status`.
 """
 
 from __future__ import annotations

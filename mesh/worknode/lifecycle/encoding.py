@@ -34,7 +34,7 @@ _KEY_BYTES: Final = 16
 
 
 class Kind(IntEnum):
-    """The stored numbers. Add none: 0.11.0 would skip the fact, and wait for it for ever."""
+    """The stored numbers. Add none: the last release would skip the fact, and wait for ever."""
 
     MIRRORED = 0
     DELIVERED = 1

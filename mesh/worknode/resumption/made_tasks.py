@@ -63,7 +63,7 @@ def submission_writes(
 
 
 def _origin(era: str, making: Making | None) -> str:
-    """A worker of 0.11.0 names no making."""
+    """A caller need not name a making, and notes from before 0.12.0 have none."""
     return ":".join((era, *(making or ()), ""))
 
 

@@ -3,7 +3,7 @@ Runs that outlive their claims.
 
 A cancellation, an archiving or a timeout ends a claim at once, but a handler's thread may go on.
 Such a run counts as going on for `UNHEARD_MS`. Its node ends that early, or renews it in a register
-for `RENEWED_MS` at a time. So a node that is dead, distant or of 0.11.0 delays nothing for long.
+for `RENEWED_MS` at a time. So a node that is dead or distant delays nothing for long.
 """
 
 from __future__ import annotations

@@ -32,8 +32,8 @@ WORKERS: Final = "_budget_workers"
 #: Lists each `Post` of those workers, while a swarm has `share_by=region`.
 POSTS: Final = "_posts"
 #: Repeats the processes of those workers while a swarm names hosts, to show that the node follows
-#: the majority. A member whose copy differs may run a release before 0.11.0, and work in a minority
-#: while it is refused. Nodes of 0.11.0 read the copy too.
+#: the majority. A member whose copy differs has left before it learnt of the hosts, and so goes on
+#: working in its share.
 FOLLOWERS: Final = "_majority_workers"
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _PROFILES_MAX: Final = 1_024

@@ -8,15 +8,6 @@ later change to the judge cannot excuse a break.
 import json
 import logging
 import sys
-from contextlib import suppress
-
-from mesh.api import sdk
-
-# The release's tests import this module from where it is in 0.11.0.
-with suppress(ImportError):
-    from mesh.api.sdk.steps import step_questions
-
-    sdk.step_questions = step_questions
 
 from tests.mesh.api.sdk.handlers.campaign import run_batch
 from tests.mesh.api.sdk.handlers.judge import violations

@@ -85,7 +85,6 @@ def mark_writes(
     """Return the writes that record the type of the result that the caller is about to report."""
     replica = context.node.replica
     mark = result_mark(text, result_type, is_stripped=_is_inline(text or ""))
-    # The details come first, since a node of 0.11.0 reads only an attempt's last record.
     marks = [it for it in (details and _DETAILS + details, mark) if it]
     claim = marks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     if not claim:
