@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
 from typing import Any, Final
@@ -12,9 +13,14 @@ from mesh.core.errors import UsageError
 VALUE_BYTES_MAX: Final = 4 * 1024 * 1024
 #: The largest message to a task. With its id, it fits into one record of a log.
 MESSAGE_BYTES_MAX: Final = 64_000
-#: The details of a typed value are ASCII text; see `mesh.api.sdk.typed`. They take at most a third
-#: of a record, which they may share with the value.
-DETAILS_BYTES_MAX: Final = 20_000
+#: The details of a typed value are ASCII text; see `mesh.api.sdk.typed`. They are compressed, and
+#: so need less room than the JSON that they describe.
+DETAILS_BYTES_MAX: Final = VALUE_BYTES_MAX
+#: Longer details are stored in pieces. One takes a third of a record, beside its value.
+DETAILS_PIECE_BYTES: Final = 20_000
+#: Ends the details of an input that is to be compared with them. Readers of 0.12.0 skip it.
+_COMPARED: Final = "\t"
+_NO_DETAILS: Final = "{}"
 #: Well within Python's recursion limit, wherever a value is read.
 NESTING_MAX: Final = 100
 #: The types that `done` can be told for its result.
@@ -78,6 +84,39 @@ def is_same_input(one: str | None, other: str | None) -> bool:
     if one == other or one is None or other is None:
         return one == other
     return len({json.dumps(json.loads(text), sort_keys=True) for text in (one, other)}) == 1
+
+
+def orderless_digest(text: str) -> str:
+    """Return a digest of JSON that ignores the order of keys, and of the members of lists."""
+    return hashlib.blake2b(_orderless(value_or_text(text)).encode(), digest_size=12).hexdigest()
+
+
+def _orderless(value: object) -> str:
+    if isinstance(value, list):
+        return f"[{','.join(sorted(map(_orderless, value)))}]"
+    if isinstance(value, dict):
+        members = (f"{json.dumps(key)}:{_orderless(it)}" for key, it in value.items())
+        return f"{{{','.join(sorted(members))}}}"
+    return json.dumps(value)
+
+
+def pieces_of(details: str) -> list[str]:
+    starts = range(0, len(details), DETAILS_PIECE_BYTES)
+    return [details[at : at + DETAILS_PIECE_BYTES] for at in starts]
+
+
+def compared_details(details: str) -> str:
+    """Mark the details of a keyed input as complete, so that the lack of a detail counts too."""
+    return (details or _NO_DETAILS) + _COMPARED
+
+
+def is_compared(details: str) -> bool:
+    return details.endswith(_COMPARED)
+
+
+def has_other_details(stored: str, given: str) -> bool:
+    """Whether the sender of the *given* details wants to look at the *stored* ones."""
+    return is_compared(given) and given not in {stored, compared_details(stored)}
 
 
 def result_mark(text: str | None, result_type: str | None, *, is_stripped: bool) -> str | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from decimal import Decimal
 from functools import partial, wraps
 from itertools import count
 from typing import Any, NamedTuple
@@ -32,6 +33,7 @@ from mesh.worknode.resumption.parts import has_ever_restarted
 from mesh.worknode.resumption.steps import STEPS
 from mesh.worknode.state.store import STATUS, Store
 from mesh.worknode.swarms.hosts import majority_of
+from mesh.worknode.swarms.inputs import INPUT_DETAILS
 from mesh.worknode.swarms.tenants import tenant_of
 from mesh.worknode.syntax.text import id_bytes
 
@@ -298,15 +300,62 @@ class Declared(Feature):
         with patch("mesh.api.sdk.app.submissions.title_of", return_value=title):
             return str(self._work.submit(m, options.pop("input"), **options))
 
+    def declared(self, handler: Callable[[Any], object]) -> Callable[[Any, Any], object]:
+        return lambda task, _: handler(task)
+
     def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
         """Serve the plain tasks of the twin's batch too, which an app's loop would leave."""
-        work = mesh.App("Service").handler(name="work")(lambda task, _: handler(task))
+        work = mesh.App("Service").handler(name="work")(self.declared(handler))
         declared = invocations_of(work)["work"]
         dispatcher = Dispatcher(lambda view: declared if "handler" in view else handler)
         super().serve(m, dispatcher, skills=["handler:work"], **options)
 
     def has_touched(self, store: Store, task: WorknodeId) -> bool:
         return handler_of(store, task) == "work"
+
+
+class Word(str):
+    """Only a value's details tell it from a `str`."""
+
+    __slots__ = ()
+
+
+class Typed(Declared):
+    """Each input and result, and each step's arguments, have details."""
+
+    name = "typed"
+    may_differ = (
+        *Declared.may_differ,
+        MayDiffer(
+            "The details are stored", "values_input steps_load.details.* export.*input_details*"
+        ),
+        MayDiffer("Each step has a further argument", "steps_load.arguments.*"),
+    )
+
+    def __init__(self) -> None:
+        self._work = mesh.Handler[str | Word, str | Word](mesh.App("Service"), "work")
+
+    def create(self, m: Any, title: str, **options: Any) -> str:
+        return super().create(m, title, **options | {"input": Word(options["input"])})
+
+    def declared(self, handler: Callable[[Any], object]) -> Callable[[Any, Any], object]:
+        def work(task: Any, given: str | Word) -> str | Word:
+            assert type(given) is Word
+            return Word(handler(task))
+
+        return work
+
+    def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
+        assert isinstance(function, partial)
+
+        @wraps(function.func)
+        def call(*arguments: Any, rate: Decimal) -> object:
+            return function.func(*arguments)
+
+        task.step(name, call, *function.args, rate=Decimal("9.50"), returns=Any)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "Word" in str(store.value(task, NS_PLAIN, INPUT_DETAILS))
 
 
 class Patches(Feature):
@@ -486,6 +535,7 @@ FEATURES = (
     Versions(),
     Repairs(),
     Declared(),
+    Typed(),
     Majority(),
     Once(),
     Lenient(),

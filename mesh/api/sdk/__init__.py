@@ -29,7 +29,8 @@ The packages:
 - `app` has `mesh.App`, its handlers and `mesh.step`, as a layer on the rest.
 - `loops` takes tasks, and `runs` calls a handler for each.
 - `steps` has the kinds of step, and `replay` the rules by which a later run knows a call again.
-- `typed` restores values with a declared type.
+- `typed` restores values with a declared type, and `typed_inputs` finds the tasks that have such an
+  input already.
 - `raised` has what becomes of a handler's exceptions.
 - `usage` counts what a run has spent, and `streams` has what it emits.
 - `process` has what touches the user's process: threads, event loops and signals.

@@ -38,6 +38,8 @@ from mesh.worknode.syntax.text import Json, node_value, to_json
 
 #: A title is one line; longer text belongs in the description. A guess.
 TITLE_BYTES_MAX: Final = 1_024
+#: The size of a key that was too long, and has been replaced by its digest.
+HASHED_KEY_BYTES: Final = 32
 
 #: The prefix that marks a field name as deliberately new.
 NEW: Final = "new:"
@@ -91,7 +93,7 @@ def shared_key(text: str) -> bytes:
         )
     if len(data) <= KEY_BYTES_MAX:
         return data
-    return hashlib.blake2b(data, digest_size=32).digest()
+    return hashlib.blake2b(data, digest_size=HASHED_KEY_BYTES).digest()
 
 
 # -- values -------------------------------------------------------------------------------------

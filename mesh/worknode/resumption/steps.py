@@ -33,7 +33,7 @@ from crdt.cells import LOG, CellKey, DotCell, dot_entry
 from crdt.classes import define, field, frozen
 from crdt.codec import Value
 from mesh.core import step_keys
-from mesh.core.json_values import characters_of
+from mesh.core.json_values import characters_of, pieces_of
 from mesh.core.writes import Append, SetRegister, Write
 from mesh.worknode.lifecycle.delivery import reopened_hlc
 from mesh.worknode.lifecycle.facts import Cancelled, Delivered
@@ -245,7 +245,8 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
     """Return the batches that store a step. A long one counts once its last batch has arrived."""
     text = step.text
     place = {"run": step.run, "number": step.number}
-    first = text[: _PIECE_CHARACTERS - characters_of(step.details)]
+    details, *more_details = pieces_of(step.details) or [""]
+    first = text[: _PIECE_CHARACTERS - characters_of(details)]
     starts = range(len(first), len(text), _PIECE_CHARACTERS)
     rest = [text[at : at + _PIECE_CHARACTERS] for at in starts]
     head: dict[str, Json] = {
@@ -258,7 +259,10 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
     }
     if rest:
         head["parts"] = len(rest)
-    texts = {"details": step.details, "arguments": step.arguments, "within": step.within}
+    if more_details:
+        head["parts_of_details"] = len(more_details)
+        rest += more_details
+    texts = {"details": details, "arguments": step.arguments, "within": step.within}
     head |= {name: it for name, it in texts.items() if it}
     if step.is_doubtful:
         head["doubtful"] = True
@@ -540,20 +544,25 @@ def _step_of(
             } as record,
         ):
             count = record.get("parts", 0)
+            more = record.get("parts_of_details", 0)
         case _:
             return None
-    if type(count) is not int or not 0 <= count <= len(pieces):
+    if (
+        type(count) is not int
+        or type(more) is not int
+        or not 0 <= count <= count + more <= len(pieces)
+    ):
         return None
-    rest = [pieces.get((run, number, index)) for index in range(count)]
+    rest = [pieces.get((run, number, index)) for index in range(count + more)]
     if None in rest:
         return None
-    whole = "".join([text, *filter(None, rest)])
+    whole = "".join([text, *filter(None, rest[:count])])
     return Step(
         run=run, number=number, attempt=attempt, key=key, name=name, duration_ms=ms, text=whole,
         arguments=str(record.get("arguments", "")), within=str(record.get("within", "")),
         is_doubtful="doubtful" in record, marks=str(record.get("marks", "")), hlc=hlc,
         is_strict="strict" in record, original=_original_of(record),
-        details=str(record.get("details", "")),
+        details="".join([str(record.get("details", "")), *filter(None, rest[count:])]),
     )  # fmt: skip
 
 

@@ -13,13 +13,15 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from mesh.core.json_values import compared_details, is_compared, pieces_of
 from mesh.core.writes import SetRegister, Write
 from mesh.worknode.lookup.reading import Readable, register
+from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import instant_value
 
 INPUT: Final = "_input"
 INPUT_DETAILS: Final = f"{INPUT}_details"
-_PART: Final = re.compile(rf"{INPUT}(_\d+|_details)?")
+_PART: Final = re.compile(rf"{INPUT}(_details)?(_\d+)?")
 #: Characters per field, so that four bytes each stay below a field's limit.
 _PART_CHARACTERS: Final = 15_000
 #: About a screen of text. It is below `_PART_CHARACTERS`, so that the first part is enough.
@@ -70,14 +72,25 @@ def input_of(replica: Readable, task: WorknodeId) -> str | None:
 
 
 def input_details(replica: Readable, task: WorknodeId) -> str:
-    details = register(replica, task, NS_PLAIN, INPUT_DETAILS)
-    return details if isinstance(details, str) else ""
+    return joined_text(replica, task, INPUT_DETAILS)
+
+
+def start_of_details(store: Store, task: WorknodeId) -> str:
+    """Return the first piece of an input's details, in the same form for each release."""
+    details = store.value(task, NS_PLAIN, INPUT_DETAILS)
+    text = details if isinstance(details, str) else ""
+    return text if is_compared(text) else compared_details(text)
+
+
+def details_fields(details: str) -> dict[str, str]:
+    return {_part_name(INPUT_DETAILS, at): it for at, it in enumerate(pieces_of(details), 1)}
 
 
 def details_writes(task: WorknodeId, details: object) -> list[Write]:
-    """Return the write for the details of a new task's input, if it has any."""
-    has_details = isinstance(details, str) and details
-    return [SetRegister(task, NS_PLAIN, INPUT_DETAILS, str(details))] if has_details else []
+    """Return the writes for the details of a new task's input, if it has any."""
+    if not (isinstance(details, str) and details):
+        return []
+    return [SetRegister(task, NS_PLAIN, *piece) for piece in details_fields(details).items()]
 
 
 def input_preview(replica: Readable, task: WorknodeId) -> str | None:
@@ -97,12 +110,14 @@ def with_input(task: WorknodeId, creation: Sequence[Write], text: str) -> list[l
     A peer may have only the first entries of a long input, so the task is deferred until the last.
     """
     first, *rest = (SetRegister(task, NS_PLAIN, *part) for part in split_text(INPUT, text).items())
+    further = f"{INPUT_DETAILS}_"
+    rest += [it for it in creation if type(it) is SetRegister and it.name.startswith(further)]
     if not rest:
         return [[*creation, first]]
     own = [it for it in creation if isinstance(it, SetRegister) and it.name == _NOT_BEFORE]
     deferral = SetRegister(task, NS_PLAIN, _NOT_BEFORE, instant_value(_NEVER_MS))
     return [
-        [*(write for write in creation if write not in own), first, deferral],
+        [*(write for write in creation if write not in own + rest), first, deferral],
         *(list[Write]([part]) for part in rest),
         [*own] or [SetRegister(task, NS_PLAIN, _NOT_BEFORE, None)],
     ]

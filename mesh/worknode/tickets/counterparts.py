@@ -46,6 +46,7 @@ from mesh.worknode.resumption.parts import address_of, part_of, place_of
 from mesh.worknode.resumption.steps import fresh_start_hlc, line_in
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.store import Store
+from mesh.worknode.swarms.inputs import start_of_details
 from mesh.worknode.tickets import once
 
 #: The tasks that are remembered. A guess: several of the largest maps.
@@ -58,6 +59,7 @@ class _Work(NamedTuple):
     handler: str
     #: The digest with which a derived key ends.
     input: str
+    details: str
 
 
 @frozen
@@ -65,6 +67,8 @@ class _Facts:
     """What is read of each possible counterpart, whose record may be on disk."""
 
     handler: str
+    #: Those of its input.
+    details: str
     is_linked: bool
     ticket_logs: frozenset[str]
     hooks: list[WorknodeId]
@@ -274,7 +278,8 @@ class Counterparts:
         brood = _Brood(maker, start, made, _contested(made))
         for child in sorted(made):
             if is_derived_key(key := _key_of(store, child)):
-                work = _Work(self._facts_of(store, child).handler, key.rpartition(":")[2])
+                facts = self._facts_of(store, child)
+                work = _Work(facts.handler, key.rpartition(":")[2], facts.details)
                 brood.works[child] = work
                 brood.children.setdefault(work, []).append(child)
         return brood
@@ -283,6 +288,7 @@ class Counterparts:
         if task not in self._facts:
             self._facts[task] = _Facts(
                 handler=handler_of(store, task),
+                details=start_of_details(store, task),
                 is_linked=linked_maker(store, task) is not None,
                 ticket_logs=once.ticket_logs(store, task),
                 hooks=begun_hooks(store, task),

@@ -31,7 +31,7 @@ from mesh.api.sdk.replay.returns import result_name
 from mesh.api.sdk.replay.scopes import SCOPE
 from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.steps.step_bodies import BODIES, ONCE, Once, OnceName
-from mesh.api.sdk.typed.annotations import Unresolved, hint_of, namespace_of
+from mesh.api.sdk.typed.annotations import NO_ANNOTATION, Unresolved, hint_of, namespace_of
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
@@ -199,7 +199,7 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
 
 def _converter_of(function: Callable[..., Any]) -> Converter | None:
     """Return the converter of a step's results. Raises UsageError if none could arrive."""
-    if (kind := hint_of(function, "return")) in (Any, NoneType):
+    if (kind := hint_of(function, "return")) in (NO_ANNOTATION, NoneType):
         return None
     converter = Converter(kind, Role.STEP, namespace_of(function))
     converter.check(result_name(function.__name__))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import suppress
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -28,7 +29,7 @@ from mesh.api.sdk.errors import TaskFailed
 from mesh.api.sdk.results import details_of, end_of, value_of
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.signatures import signature_of
-from mesh.api.sdk.typed.annotations import hint_of, namespace_of
+from mesh.api.sdk.typed.annotations import NO_ANNOTATION, Unresolved, hint_of, namespace_of
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.work import BlockingTask, Task
 from mesh.core.errors import UsageError
@@ -62,7 +63,7 @@ class Failure:
 
 
 class Types(NamedTuple):
-    """The annotations of a handler. `Any` accepts every JSON value."""
+    """The annotations of a handler. Without one, a value arrives in its JSON form."""
 
     input: Any
     result: Any
@@ -125,13 +126,25 @@ class Handler[I, R]:
         """The declared types, read at first use, since their classes may be defined later."""
         if self._types is not None:
             return self._types
+        self._types = self._declared_types()
+        return self._types or Types(NO_ANNOTATION, NO_ANNOTATION)
+
+    def _declared_types(self) -> Types | None:
         if declared := get_args(getattr(self, "__orig_class__", None)):
-            self._types = Types(*declared)
-        elif (function := self.function) is not None:
-            _, *inputs = signature_of(function).parameters
-            takes = hint_of(function, inputs[0]) if inputs else None
-            self._types = Types(takes, hint_of(function, "return"))
-        return self._types or Types(Any, Any)
+            return Types(*declared)
+        if (function := self.function) is None:
+            return None
+        _, *inputs = signature_of(function).parameters
+        takes = hint_of(function, inputs[0]) if inputs else None
+        return Types(takes, hint_of(function, "return"))
+
+    def _refuse_unread_types(self) -> None:
+        # An annotation may name a class that is defined later. The first use then checks it.
+        with suppress(Unresolved):
+            types = self._declared_types() or ()
+            for kind, role in zip(types, (Role.INPUT, Role.RESULT), strict=False):
+                converter = Converter(kind, role, namespace_of(self.function))
+                converter.check_arguments(f"the {role.name.lower()} of {self.name}")
 
     @property
     def converters(self) -> Converters:
@@ -170,6 +183,7 @@ class Handler[I, R]:
                 hint="put several values into a dataclass",
             )
         self.function = function
+        self._refuse_unread_types()
         return self
 
     @overload

@@ -71,7 +71,8 @@ class Coverage:
             self._checks.refuse_unstored_error(call)
         elif earlier_error["arguments"] == call.arguments:
             return  # The call that has raised is tried again.
-        if not self._called.issuperset(self._by_arguments.get(call.arguments, ())):
+        stored = self._by_arguments.get(call.arguments, ())
+        if any(key not in self._called and self._line.may_be_for(key, call) for key in stored):
             self._checks.refuse_moved(call)
 
     def _check_reaction(self, call: Scope) -> None:

@@ -5,6 +5,9 @@ Digests of a step's call, which tell whether two calls are for the same thing.
 lock is not data: it differs between two processes, and says nothing about the item at hand. The
 data beside it in a dictionary or a model still counts.
 
+The digest of the data ignores its classes, zones and set fields, as in earlier releases.
+Those *details* have a digest of their own.
+
 A function's *surroundings* are its closure, defaults and `self`. They may hold a whole data set,
 so only a bounded part of them is read, and a large value is *abridged* to its size and a sample.
 `contents` tells such values apart where that matters.
@@ -27,6 +30,8 @@ from collections.abc import (
     ValuesView,
 )
 from contextlib import contextmanager, suppress
+from datetime import datetime, time
+from enum import Enum
 from functools import cache, partial
 from itertools import islice
 from numbers import Number
@@ -40,6 +45,7 @@ from types import (
     MethodType,
     MethodWrapperType,
     ModuleType,
+    NoneType,
     SimpleNamespace,
     WrapperDescriptorType,
 )
@@ -48,7 +54,8 @@ from typing import Any, Final
 from crdt.classes import field, frozen
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.replay.contents import Contents
-from mesh.api.sdk.values import fields_of, usual_form
+from mesh.api.sdk.typed.details import zone_details
+from mesh.api.sdk.values import field_names, fields_of, usual_form
 
 #: How many members are read of an argument, and of a value in a closure or in `self`. The second
 #: limit is lower because a closure may hold a whole data set, and is read at each call. Guesses.
@@ -65,6 +72,7 @@ _CONTAINERS_IN_MEMORY: Final = (dict, list, tuple, deque, range, MappingProxyTyp
 ABRIDGED: Final = "~"
 _DEPTH_MAX: Final = 40
 _NO_DATA: Final = "?"
+_OF_JSON: Final[frozenset[type]] = frozenset({str, int, float, bool, NoneType, list, dict})
 #: How many functions are read for one call: the step's own, and those in arguments and closures.
 _FUNCTIONS_MAX: Final = 20
 #: Before Python 3.12, a comprehension is a function, and so part of the names of lambdas in it.
@@ -86,6 +94,7 @@ class Fingerprint:
 
     Attributes:
         digest: Covers the data, and is the same in any process.
+        details: Covers the details of the arguments; empty if they are plain JSON.
         identities: The ids of the objects that are not data, and the hashes of abridged texts. They
             are valid only within one run.
         objects: Keeps those objects alive, so that Python does not reuse their ids.
@@ -105,6 +114,7 @@ class Fingerprint:
     contents: Contents = field(factory=Contents, eq=False)
     portable_digest: str = field(default="", eq=False)
     portable_functions: str = field(default="", eq=False)
+    details: str = ""
 
     def continues(self, earlier: Fingerprint) -> bool:
         """Whether this call goes on with the conversation of *earlier*, which fixes their order."""
@@ -161,6 +171,7 @@ def digests_of(
             uncompared += [it for it in data_reader.objects if not _is_function(it)]
         if text != _NO_DATA:
             data.append(f"{place}={text}")
+    may_have_details = bool(data) and not reader.is_plain
     if function is not None:
         everything.append(reader.read_function(function))
     functions = list(filter(callable, (function, *(value for _, value in arguments))))
@@ -176,8 +187,17 @@ def digests_of(
         Contents(reader.sampled),
         mark + (digest if portable == everything else _digest([salt, *portable])),
         _digest([salt, *map(_portable_name, functions)]),
+        details_digest([value for _, value in arguments], salt) if may_have_details else "",
     )
     return _digest([salt, *data]) if data else "", fingerprint
+
+
+def details_digest(values: Iterable[object], salt: str) -> str:
+    """Return the digest of the data in *values* with its details; "" if it has none."""
+    reader = _ReaderOfDetails(functions_max=0)
+    texts = [reader.read(value, _ARGUMENT_MEMBERS_MAX) for value in values]
+    data = [text for text in texts if text != _NO_DATA]
+    return _digest([salt, *data]) if reader.has_details else ""
 
 
 def _is_function(value: object) -> bool:
@@ -246,6 +266,8 @@ class _Reader:
         self._members_left = 0
         self._functions: list[object] = []
         self.has_abridged = False
+        #: Whether all that was read is of the classes of JSON.
+        self.is_plain = True
         #: The values of which only a sample was read.
         self.sampled: list[object] = []
         self._is_in_surroundings = False
@@ -313,6 +335,8 @@ class _Reader:
         self._members_left -= 1
         if self._members_left < 0 or depth > _DEPTH_MAX:
             return "…"
+        if type(value) not in _OF_JSON:
+            self.is_plain = False
         if self._is_in_surroundings and (abridged := self._abridged(value)) is not None:
             self.has_abridged = True
             return abridged
@@ -382,6 +406,32 @@ class _Reader:
     def _object(self, value: object) -> str:
         self.objects.append(value)
         return _NO_DATA
+
+
+class _ReaderOfDetails(_Reader):
+    """Puts the details of each value before its text."""
+
+    has_details = False
+
+    def _text(self, value: Any, depth: int) -> str:
+        text = super()._text(value, depth)
+        if text in {_NO_DATA, "…"} or not (details := _details_text(value)):
+            return text
+        self.has_details = True
+        return f"{details}:{text}"
+
+
+def _details_text(value: Any) -> str:
+    cls = value.__class__
+    # A framework restores a subclass of a JSON class as that class.
+    is_json = isinstance(value, tuple(_OF_JSON)) and not isinstance(value, Enum)
+    if (is_json and field_names(cls) is None) or isinstance(value, Worknode | partial):
+        return ""
+    # Modules get renamed, and a generic model is the same with or without its arguments.
+    parts = [cls.__name__.partition("[")[0]]
+    if isinstance(value, datetime | time):
+        parts += map(str, zone_details(value).items())
+    return " ".join([*parts, *sorted(getattr(value, "__pydantic_fields_set__", ()))])
 
 
 def _named_members(value: Any) -> Mapping[Any, Any] | None:

@@ -24,6 +24,7 @@ class Matching:
     """The loose calls of one run. *called* has the keys that the run's calls have taken."""
 
     def __init__(self, line: Line, called: set[str]) -> None:
+        self._line = line
         self._called = called
         self._names = {call_key_of(key): name for key, name in line.names().items()}
         errors = {key: note["arguments"] for key, note in line.errors.items()}
@@ -42,7 +43,7 @@ class Matching:
         """Give *call* its key, and return whether an earlier run has stored anything for it."""
         call.lacks_number = False
         for key in self._by_arguments.get(call.arguments, ()):
-            if key not in self._called:
+            if key not in self._called and self._line.may_be_for(key, call):
                 call.key = key
                 call.name = self._names.get(key, call.name)
                 self._called.add(key)

@@ -31,7 +31,8 @@ from mesh.api.sdk.steps import once_texts
 from mesh.api.sdk.steps.step_bodies import Once
 from mesh.api.sdk.steps.step_questions import Questions
 from mesh.api.sdk.steps.steps import Steps
-from mesh.api.sdk.values import Changed, Packed
+from mesh.api.sdk.typed.details import with_call, without_call
+from mesh.api.sdk.values import Packed
 from mesh.core import step_keys
 from mesh.core.backoff import Backoff
 from mesh.core.errors import Denied, MeshError, Mistake, Pruned, UsageError
@@ -99,6 +100,7 @@ class OnceCall:
             self._former = {"former_function": call.func.__name__}
         arguments = _arguments_of(call)
         self._arguments, fingerprint = self._digests(run.address, self._key)
+        self._details = fingerprint.details
         self._receiver = receiver = _receiver_of(call)
         callee = _Callee(call.func.__qualname__, receiver, fingerprint.uncompared, call)
         self._is_other_callee = steps.callees.setdefault(self._key, callee) != callee
@@ -290,7 +292,7 @@ class OnceCall:
             await self._void("overrule", begun)
             return None
         text = begun["result"] or await self._supplied_result(begun)
-        return Packed(json.loads(text), text, begun.get("details", ""))
+        return Packed(json.loads(text), text, without_call(begun.get("details", ""))[0])
 
     async def _settle(self) -> None:
         """Wait for the outcome of a call that the handler has given up, or ask a person."""
@@ -314,8 +316,12 @@ class OnceCall:
             return "an object that may be the same one"
         place = begun.get("counterpart", self._run.address), begun.get("former", self._key)
         is_own_place = place == (self._run.address, self._key)
-        arguments = self._arguments if is_own_place else self._digests(*place)[0]
-        if begun["arguments"] != arguments:
+        arguments, details = self._arguments, self._details
+        if not is_own_place:
+            arguments, fingerprint = self._digests(*place)
+            details = fingerprint.details
+        _, stored_call = without_call(begun.get("details", ""))
+        if begun["arguments"] != arguments or stored_call not in {None, details}:
             return "other arguments"
         # Only the run that asked has seen both objects. A later one skips the first call's step.
         was_seen = begun["start"] == self._start and begun.get("was_repeat_asked")
@@ -388,7 +394,7 @@ class OnceCall:
         """Record what the function has returned, even if the run has been stopped."""
         self._run.end_once_call(self._scope)
         text = details = ""
-        with suppress(Fail, Changed):
+        with suppress(Fail):
             text, details = self._steps.stored_form(self._scope.name, value, self._returns)
         if (points := self._steps.points) is not None:
             try:
@@ -396,10 +402,11 @@ class OnceCall:
             except Stopped as stop:
                 await self._note_error(stop)
                 raise
+        details = with_call(details, self._details)
         if len(text) <= RESULT_CHARACTERS_MAX - characters_of(details):
             await self._record("result", text, details)
         else:
-            await self._record("result")
+            await self._record("result", "", with_call("", self._details))
 
     async def _note_error(self, error: BaseException) -> bool:
         """Record the function's error, and return whether the handler is to get it."""

@@ -57,7 +57,7 @@ class Questions:
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
                 given = await self._outcome(scope, terms)
-                steps.checks.check_replay(scope, "", was_doubtful=False)
+                steps.checks.check_replay(scope, "", None, was_doubtful=False)
                 text = steps.storable_text(scope, given)
                 await steps.store(scope, text)
             elif await self._lacks_approval(scope, terms, text):

@@ -1,28 +1,33 @@
 """
 The one check: whether a value has arrived as it was sent, and which details it needs for that.
 
-A value of its declared class must arrive equal, with that class, its zone and its set fields. Any
-other value is *converted*, as a dictionary is to a dataclass, and must lose nothing by that. Under
-`Any`, a value arrives in its JSON form.
+A value of its declared class, or under `Any`, must arrive equal: with that class, its zone, its set
+fields and its private attributes. Any other value is *converted*, as a dictionary is to a
+dataclass, and must lose nothing by that.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
 from mesh.api.sdk.typed.details import (
     ASSIGNED,
+    CLASS,
+    HAVE_STATE,
+    KEYS,
     NO_DETAILS,
     SET_FIELDS,
     TAG,
     Details,
     details_at,
+    state_details,
     with_members,
     zone_details,
     zone_name,
@@ -36,48 +41,114 @@ from mesh.api.sdk.typed.members import (
     members_of,
     without_arguments,
 )
+from mesh.api.sdk.typed.private_state import is_response, lost_attribute
 from mesh.api.sdk.typed.records import Model, Record
-from mesh.api.sdk.typed.shapes import ANY, SCALARS, Misfit, Shape
+from mesh.api.sdk.typed.shapes import SCALARS, UNKNOWN, UNTYPED, Anything, Dictionary, Misfit, Shape
 from mesh.api.sdk.values import usual_form
 
 #: If two values of one of these classes are equal, no program could tell them apart.
 _WHOLLY_COMPARED: Final = frozenset({*SCALARS, date, UUID})
+_OF_JSON: Final = frozenset({*SCALARS, list, dict})
 
 
 class Change(Misfit):
     """A part of a value fits its type, but has arrived as another value."""
 
+    #: The name of the innermost field on its path.
+    field = ""
 
-def details_of(value: Any, declared: Shape, *, may_convert_records: bool) -> Details:
+
+class Loss(Change):
+    """A private attribute has lost its value, which not even a conversion may cause."""
+
+
+def details_of(
+    value: Any, declared: Shape, *, may_convert_records: bool, is_lenient: bool = False
+) -> Details:
     """
-    Return the tags, zones and set fields of *value*.
+    Return the tags, classes, state and set fields of *value*.
 
     Unless it *may_convert_records*, a record of another class gets its own name as its tag. It then
-    cannot be read until the annotation names that class.
+    cannot be read until the annotation names that class. So does a value whose class `Any` cannot
+    restore, unless it *is_lenient*: within a converted record, or a library's response.
     """
     shape = declared.narrowed(value)
-    if shape is ANY:
+    if shape is UNTYPED:
         return NO_DETAILS
-    details: dict[str, Any] = {}
-    if isinstance(value, datetime | time):
-        details = zone_details(value)
+    cls = type(value)
+    details = state_details(value) if isinstance(value, HAVE_STATE) else {}
     if shape is not declared and (tag := declared.tag_of(value)):
         details[TAG] = tag
-    is_converted = isinstance(shape, Record) and not shape.owns(value)
-    if is_converted and not may_convert_records and is_record(type(value)):
-        return {TAG: without_arguments(type(value)).__name__}
-    if isinstance(shape, Model) and shape.owns(value):
-        set_fields = shape.fields.keys() & value.__pydantic_fields_set__
-        if len(set_fields) < len(shape.fields):
-            details[SET_FIELDS] = sorted(set_fields)
+    if isinstance(shape, Anything):
+        if (kept := shape.of_class(cls)) is None and not is_lenient:
+            name = without_arguments(cls).__name__
+            return {CLASS: UNKNOWN + name, **({TAG: name} if is_record(cls) else {})}
+        if kept is not None and cls not in _OF_JSON:
+            details[CLASS] = cls.__name__
+        shape = kept or shape.required("dict" if is_record(cls) else "str")
+    if is_record(cls):
+        is_converted = not shape.owns(value)
+        if is_converted and isinstance(shape, Record) and not may_convert_records:
+            return {TAG: without_arguments(cls).__name__}
+        is_lenient = is_lenient or is_response(cls) or (is_converted and may_convert_records)
+        details |= _set_fields(value, shape)
+        if is_model(cls) and not isinstance(shape, Record):
+            # Only a dump has its members in the order of the JSON.
+            value = value.model_dump(warnings=False)
+    details |= _details_of_keys(value, shape, is_lenient=is_lenient)
+    of_member = partial(details_of, may_convert_records=may_convert_records, is_lenient=is_lenient)
+    return _with_details_of_members(details, value, shape, of_member)
+
+
+def _with_details_of_members(
+    details: Details, value: Any, shape: Shape, of_member: Callable[[Any, Shape], Details]
+) -> Details:
     members = {}
     for position, (name, member) in enumerate((members_of(value) or {}).items()):
         inner = shape.at(name)
         if member is None or type(member) is inner.json_class:
             continue
-        if found := details_of(member, inner, may_convert_records=may_convert_records):
+        if type(member) in SCALARS and isinstance(inner, Anything):
+            continue
+        if found := of_member(member, inner):
             members[name if shape.has_names else position] = found
     return with_members(details, members) if members else details
+
+
+def _set_fields(value: Any, shape: Shape) -> Details:
+    if not (isinstance(shape, Model) and shape.owns(value)):
+        return NO_DETAILS
+    set_fields = shape.fields.keys() & value.__pydantic_fields_set__
+    return {SET_FIELDS: sorted(set_fields)} if len(set_fields) < len(shape.fields) else NO_DETAILS
+
+
+def _details_of_keys(value: Any, shape: Shape, *, is_lenient: bool) -> Details:
+    if not (isinstance(shape, Dictionary) and isinstance(value, Mapping)):
+        return NO_DETAILS
+    declared = shape.fields[0].shape
+    if not isinstance(declared, Anything) or (classes := set(map(type, value))) <= {str}:
+        return NO_DETAILS
+    if len(classes) == 1 and declared.of_class(cls := classes.pop()):
+        return {KEYS: cls.__name__}
+    names = " or ".join(sorted({type(key).__name__ for key in value}))
+    return NO_DETAILS if is_lenient else {KEYS: f"{UNKNOWN}{names} as a key"}
+
+
+def check_constraints(value: Any, declared: Shape) -> None:
+    """Raise Misfit if *value* or a member breaks the constraints of its annotation."""
+    shape = declared.narrowed(value)
+    if misfit := declared.violation(value) or (shape is not declared and shape.violation(value)):
+        raise misfit
+    if isinstance(shape, Model | Anything) or shape is UNTYPED:
+        return  # A model has checked its members.
+    for name, member in (members_of(value) or {}).items():
+        try:
+            if isinstance(shape, Dictionary):
+                check_constraints(name, shape.fields[0].shape)
+            check_constraints(member, shape.at(name))
+        except Misfit as misfit:
+            misfit.path.insert(0, name)
+            raise
 
 
 def compare(
@@ -90,11 +161,15 @@ def compare(
     *form_of* has given the value its JSON.
     """
     shape = declared.narrowed(sent)
+    is_any = isinstance(shape, Anything)
+    if isinstance(shape, Anything):
+        kept = shape.named(details[CLASS]) if CLASS in details else shape.of_class(type(sent))
+        shape = kept or UNTYPED
     is_own = shape.owns(sent)
     if not is_own:
         sent, arrived = _comparable(sent, arrived, form_of)
     elif type(sent) is not type(arrived) and not shape.owns(arrived):
-        if shape is declared or TAG in details:
+        if shape is declared or is_any or TAG in details:
             raise _change_of_class(sent, arrived)
         # A model has chosen another member of a union than we would.
         return {**details, TAG: declared.tag_for(shape)}
@@ -103,16 +178,35 @@ def compare(
     before = members_of(sent)
     after = members_of(arrived)
     if before is None or after is None:
-        if shape is not ANY and isinstance(sent, datetime | time):
-            _compare_zones(sent, arrived)
-        if not _is_same(sent, arrived):
-            raise _change(sent, arrived)
+        _compare_wholly(sent, arrived, shape)
         return details
     is_own_record = is_own and is_record(type(sent))
     if not is_own_record:
         after = _paired(sent, arrived, before, after)
     may_assign = is_own_record and isinstance(shape, Record) and shape.is_result
-    return _compare_members(before, after, shape, details, form_of, may_assign=may_assign)
+    further = _compare_members(before, after, shape, details, form_of, may_assign=may_assign)
+    if is_own and further is details:
+        _compare_state(sent, arrived, is_record=is_own_record)
+    return further
+
+
+def _compare_wholly(sent: object, arrived: object, shape: Shape) -> None:
+    if shape is not UNTYPED and isinstance(sent, datetime | time):
+        _compare_zones(sent, arrived)
+    if not _is_same(sent, arrived):
+        raise _change(sent, arrived)
+
+
+def _compare_state(sent: Any, arrived: Any, *, is_record: bool) -> None:
+    """Compare what two values of one class have beside their members."""
+    if is_record and (name := lost_attribute(sent, arrived)):
+        change = Loss("is no field, so its value is not stored", name)
+        change.field = name
+        raise change
+    if isinstance(sent, defaultdict) and sent.default_factory is not arrived.default_factory:
+        raise Change("has a default_factory that cannot be stored, unlike `list` or `int`")
+    if isinstance(sent, deque) and sent.maxlen != arrived.maxlen:
+        raise Change(f"had the maxlen {sent.maxlen}, and has {arrived.maxlen}")
 
 
 def _compare_members(
@@ -136,6 +230,7 @@ def _compare_members(
         except Change as change:
             if ASSIGNED in known or not may_assign:
                 change.path.insert(0, name)
+                change.field = change.field or (name if isinstance(shape, Record) else "")
                 raise
             found = {**known, ASSIGNED: 1}
         if found is not known:

@@ -20,7 +20,7 @@ BYTES_FORM: Final = "base64"
 
 def typed_form(value: Any, *, is_round_trip: bool = True) -> Any:
     """Like `result_form`, but also for sets, any keys, and the classes that Pydantic knows."""
-    if (form := result_form(value, is_round_trip=is_round_trip)) is not value:
+    if (form := result_form(value, is_round_trip=is_round_trip, is_typed=True)) is not value:
         return form
     if isinstance(value, Mapping):
         return {key_text(key): member for key, member in value.items()}

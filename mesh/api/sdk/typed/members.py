@@ -11,21 +11,22 @@ from mesh.api.sdk.typed.forms import in_order
 from mesh.api.sdk.values import class_fields, field_names
 
 COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
+MAPPINGS: Final = (dict, frozendict)
 #: The classes whose answers are remembered, since every member of every value asks. A guess.
-_CLASSES_MAX: Final = 1_024
+CLASSES_MAX: Final = 1_024
 
 
-@memoized(_CLASSES_MAX)
+@memoized(CLASSES_MAX)
 def is_model(cls: type) -> bool:
     return hasattr(cls, "model_validate_json")
 
 
-@memoized(_CLASSES_MAX)
+@memoized(CLASSES_MAX)
 def is_record(cls: type) -> bool:
     return is_model(cls) or field_names(cls) is not None
 
 
-@memoized(_CLASSES_MAX)
+@memoized(CLASSES_MAX)
 def without_arguments(cls: type) -> type:
     """Return a class without the type arguments that a Pydantic model has in it."""
     generic = getattr(cls, "__pydantic_generic_metadata__", None)
@@ -38,7 +39,7 @@ def members_of(value: Any) -> Mapping[Any, Any] | None:
     return None if reader is None else reader(value)
 
 
-@memoized(_CLASSES_MAX)
+@memoized(CLASSES_MAX)
 def _reader_of(cls: Any) -> Callable[[Any], Mapping[Any, Any] | None] | None:
     if issubclass(cls, set | frozenset):
         return lambda value: dict(enumerate(in_order(value)))
@@ -59,13 +60,19 @@ def _model_members(model: Any) -> Mapping[str, Any]:
 
 
 def replaced(value: Any, changes: Mapping[Any, Any]) -> Any:
-    """Return *value* with other members. It is changed in place if it is no collection."""
+    """Return *value* with other members. A dictionary or a record is changed in place."""
+    if isinstance(value, deque):
+        return type(value)({**dict(enumerate(value)), **changes}.values(), value.maxlen)
+    if isinstance(value, frozendict):
+        return type(value)({**value, **changes})
     if isinstance(value, COLLECTIONS):
         members = {**(members_of(value) or {}), **changes}.values()
         return getattr(value, "_make", type(value))(members)
     for name, member in changes.items():
         if isinstance(value, dict):
             value[name] = member
+        elif name in (getattr(value, "__pydantic_extra__", None) or ()):
+            value.__pydantic_extra__[name] = member
         else:
             # The class may be frozen, or may convert what is assigned.
             object.__setattr__(value, name, member)

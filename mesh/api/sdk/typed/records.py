@@ -13,13 +13,15 @@ from typing import Any
 from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.typed.details import (
     ASSIGNED,
+    CLASS,
+    KEYS,
     MEMBERS,
     SET_FIELDS,
     TAG,
     Details,
     Place,
     details_at,
-    with_zone,
+    with_state,
 )
 from mesh.api.sdk.typed.members import (
     is_model,
@@ -27,7 +29,8 @@ from mesh.api.sdk.typed.members import (
     replaced,
     without_arguments,
 )
-from mesh.api.sdk.typed.shapes import ANY, Choice, Field, Misfit, Name, Shape, is_no
+from mesh.api.sdk.typed.private_state import is_unvalidated_response
+from mesh.api.sdk.typed.shapes import UNKNOWN, Anything, Choice, Field, Misfit, Name, Shape, is_no
 
 
 class Record(Shape):
@@ -138,8 +141,11 @@ class Model(Record):
         model = self._made(plain)
         return _with_details(self, model, plain, details) if details else model
 
+    def at(self, name: object) -> Shape:
+        return self.fields[name].shape if name in self.fields else self._shape_of(object)
+
     def _made(self, plain: Any) -> Any:
-        if self._is_response and isinstance(plain, dict):
+        if is_unvalidated_response(self.cls) and isinstance(plain, dict):
             return self.cls.model_construct(**plain)
         try:
             return self._validated(plain)
@@ -151,17 +157,6 @@ class Model(Record):
     def _validated(self, plain: Any) -> Any:
         # A dump has the names of the fields, and not their aliases.
         return self.cls.model_validate_json(json.dumps(plain), by_name=True)
-
-    @cached_property
-    def _is_response(self) -> bool:
-        """
-        Whether the class is of a client that does not validate, such as OpenAI's or Anthropic's.
-
-        When such a client calls another provider, a response may have values that its classes do
-        not allow. These clients are recognized by a base class with `to_dict` and `construct`. That
-        `construct` builds the nested models too, without validation.
-        """
-        return any({"construct", "to_dict"} <= vars(base).keys() for base in self.cls.__mro__)
 
     def _with_own_defaults(self, plain: Any, error: Any) -> Any:
         """
@@ -211,7 +206,7 @@ def _with_details(shape: Shape, value: Any, plain: Any, details: Details) -> Any
         set_fields -= set(declared)
         set_fields |= declared & details[SET_FIELDS]
     if MEMBERS not in details:
-        return with_zone(value, details)
+        return with_state(value, details)
     parts = shape.parts_of(plain)
     changes = {}
     for position, (name, member) in enumerate((members_of(value) or {}).items()):
@@ -221,11 +216,15 @@ def _with_details(shape: Shape, value: Any, plain: Any, details: Details) -> Any
         if ASSIGNED in inner and isinstance(shape, Record) and shape.is_result:
             changes[name] = shape.assigned(name, parts, inner)
             continue
-        if (declared := shape.at(name)) is ANY:
-            continue
+        if inner.get(CLASS) == UNKNOWN + type(member).__name__:
+            continue  # A validator has restored it.
+        declared = shape.at(name)
         own = declared.tagged(inner[TAG]) if TAG in inner else declared.narrowed(member)
-        if TAG in inner and not own.admits(member):
-            changes[name] = Field(declared).read(_stored(parts, place), inner, name)
+        needs_own_reading = isinstance(own, Anything) or CLASS in inner or KEYS in inner
+        if needs_own_reading or (TAG in inner and not own.admits(member)):
+            detailed = Field(declared).read(_stored(parts, place), inner, name)
         else:
-            changes[name] = _with_details(own, member, parts.get(place), inner)
-    return replaced(value, changes) if changes else value
+            detailed = _with_details(own, member, parts.get(place), inner)
+        if detailed is not member:
+            changes[name] = detailed
+    return with_state(replaced(value, changes) if changes else value, details)

@@ -19,7 +19,7 @@ from mesh.features.imports.lists.parsed import ParsedList
 from mesh.worknode.items.kinds import KindRegistry
 from mesh.worknode.items.schema import Field
 from mesh.worknode.state.record import CLAIMABLE
-from mesh.worknode.swarms.inputs import INPUT, INPUT_DETAILS, split_text
+from mesh.worknode.swarms.inputs import INPUT, details_fields, split_text
 from mesh.worknode.syntax.text import parse_nanoseconds
 
 _View = dict[str, Any]
@@ -133,7 +133,7 @@ def _item(view: _View, parent: str) -> Item:
     if "input" in view:
         item.fields |= split_text(INPUT, _input_text(view["input"]))
         if isinstance(details := view.get("input_details"), str):
-            item.fields[INPUT_DETAILS] = details
+            item.fields |= details_fields(details)
     item.links += _links(fields, _DEPENDENCIES)
     return item
 

@@ -12,5 +12,6 @@ or redrive on to the children of its `task.map`, which lie outside its subtree. 
 the children of a fresh start to the earlier ones, whose `once` calls they must not repeat.
 
 `reruns` tells a `map` what earlier calls have left. `table` reads a batch as rows, for the export
-and the web UI, and `table_formats` writes those rows.
+and the web UI, and `table_formats` writes those rows. `unsorted_inputs` finds the keys under which
+0.12.0 has stored inputs with sets.
 """

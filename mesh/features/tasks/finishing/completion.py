@@ -49,6 +49,7 @@ from mesh.features.tasks.outcomes import early_result, reruns
 from mesh.features.tasks.outcomes.change import Submitted, submitted
 from mesh.features.tasks.outcomes.fencing import require_known_claim
 from mesh.features.tasks.outcomes.results import (
+    MARKS_IN_ENTRY_MAX,
     mark_writes,
     may_mark_with_result,
     store_result,
@@ -204,7 +205,8 @@ async def _report(
     text = args["result"]
     marks = mark_writes(context, task_id, text, args["result_type"], args["result_details"])
     is_final = not (_open_subtasks(context, task_id) or needs_delivery(context, task_id))
-    if is_final and (not marks or may_mark_with_result(context, task_id)):
+    are_few = len(marks) <= MARKS_IN_ENTRY_MAX
+    if is_final and (not marks or (are_few and may_mark_with_result(context, task_id))):
         await _complete(context, task_id, text, args["offline"], *marks)
         return None
     await submit_marks(context, marks)

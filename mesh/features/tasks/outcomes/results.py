@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from itertools import batched
 from typing import Final
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
@@ -11,7 +12,13 @@ from capability.ops import NS_PLAIN, NS_WORK
 from capability.permissions import CLAIM, WRITE
 from capability.values import Value
 from mesh.core.errors import Denied, UsageError
-from mesh.core.json_values import RESULT_MARK, VALUE_BYTES_MAX, restored_result, result_mark
+from mesh.core.json_values import (
+    RESULT_MARK,
+    VALUE_BYTES_MAX,
+    pieces_of,
+    restored_result,
+    result_mark,
+)
 from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import (
@@ -34,6 +41,10 @@ LINE_BYTES_MAX: Final = 1_024
 _MARKS: Final = "_result_marks"
 #: Begins a further record in that log, which has the details of a typed result.
 _DETAILS: Final = "details "
+#: Begins each further piece of long details.
+_MORE: Final = "more "
+#: The most records of that log that are written at once, since an entry must hold them.
+MARKS_IN_ENTRY_MAX: Final = 4
 #: The fields of a document's text: `body`, `body_2`, `body_3` …
 BODY: Final = "body"
 #: A progress line, which makes a poor title for a result.
@@ -85,7 +96,8 @@ def mark_writes(
     """Return the writes that record the type of the result that the caller is about to report."""
     replica = context.node.replica
     mark = result_mark(text, result_type, is_stripped=_is_inline(text or ""))
-    marks = [it for it in (details and _DETAILS + details, mark) if it]
+    pieces = [(_MORE if at else _DETAILS) + it for at, it in enumerate(pieces_of(details or ""))]
+    marks = [*pieces, mark] if mark else pieces
     claim = marks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     if not claim:
         return []
@@ -102,8 +114,8 @@ def may_mark_with_result(context: Context, task_id: WorknodeId) -> bool:
 async def submit_marks(context: Context, marks: list[Write]) -> None:
     """Submit `mark_writes` by themselves, so that their refusal does not cost the result."""
     try:
-        if marks:
-            await context.submit(marks)
+        for batch in batched(marks, MARKS_IN_ENTRY_MAX, strict=False):
+            await context.submit(batch)
     except Denied:
         context.warn("the result will be read back as text, since recording its type needs WRITE")
 
@@ -140,6 +152,8 @@ def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, boo
         if (author, attempt) == (replica.author_of(claim.at), str(claim.attempt)):
             if rest.startswith(_DETAILS):
                 details = rest.removeprefix(_DETAILS)
+            elif rest.startswith(_MORE):
+                details += rest.removeprefix(_MORE)
             else:
                 mark = rest
     return *restored_result(result_text(replica, task_id, result), mark), details

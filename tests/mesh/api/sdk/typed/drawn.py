@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 import operator
-from collections import deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -11,7 +11,8 @@ from functools import reduce
 from itertools import count
 from pathlib import Path
 from random import Random
-from typing import Any, Generic, Literal, NamedTuple, NotRequired, TypeVar
+from types import new_class
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -58,6 +59,18 @@ class Thread(pydantic.BaseModel):
     replies: list["Thread"] = []
 
 
+class Open(pydantic.BaseModel, extra="allow"):
+    content: Any
+
+
+class Tagged(pydantic.BaseModel):
+    tags: set[str]
+    _count: int = 0
+
+    def model_post_init(self, _):
+        self._count = len(self.tags)
+
+
 class Drawn(NamedTuple):
     kind: Any
     value: Callable[[], Any]
@@ -77,7 +90,9 @@ class Types:
             makers += [self.union, self.union, self.twins, self.collection, self.mapping, self.row]
             makers += [self.dataclass, self.model, self.typed_dict, self.generic, self.recursive]
             # Pydantic has no schema for an attrs class.
-            makers += [] if in_model else [self.attrs, self.subclass]
+            makers += [] if in_model else [self.attrs, self.subclass, self.derived]
+            makers += [self.anything, self.anything, self.extra_items, self.variable]
+            makers += [self.constrained, self.private, self.frozen]
         maker = self.dice.choice(makers)
         self.kinds.add(maker.__name__)
         return maker(lambda in_model=in_model: self.draw(depth - 1, in_model=in_model))
@@ -238,23 +253,115 @@ class Types:
             Section[member.kind], lambda: Section(member.value(), [Section(member.value(), [])])
         )
 
+    def untyped(self, depth=2):
+        """Return a value of the classes that `Any` keeps."""
+        if not depth or self.dice.random() < 0.4:
+            value = self.leaf().value()
+            return value.value if isinstance(value, enum.Enum) else value
+        members = [self.untyped(depth - 1) for _ in range(self.dice.randint(0, 2))]
+        keys = self.dice.choice((TEXTS, (1, 2), (date(2027, 1, 4), date(2027, 1, 5))))
+        named = dict(zip(keys, members, strict=False))
+        return self.dice.choice(
+            [
+                *(members, tuple(members), deque(members, self.dice.choice((None, 3)))),
+                *(named, frozendict(named), OrderedDict(named), defaultdict(list, named)),
+                *({"a", "b", Decimal(1), 2}, frozenset(keys)),
+            ]
+        )
+
+    def anything(self, _):
+        value = self.untyped
+        return self.dice.choice(
+            [
+                Drawn(Any, value),
+                Drawn(object, value),
+                Drawn(Decimal | Any, value),
+                Drawn(list, lambda: [value(), value()]),
+                Drawn(dict, lambda: {self.dice.choice(("a", 1)): value()}),
+                Drawn(list[dict[str, Any]], lambda: [{"a": value(), "b": value()}]),
+                Drawn(Open, lambda: Open(content=value(), more=value())),
+            ]
+        )
+
+    def frozen(self, inner):
+        key, member = self.key(), inner()
+        return Drawn(
+            frozendict[key.kind, member.kind],
+            lambda: frozendict({key.value(): it for it in self._some(member)}),
+        )
+
+    def derived(self, inner):
+        """A container whose base class has the types of its members."""
+        member = inner()
+        base, members = self.dice.choice(
+            [
+                (dict[str, member.kind], lambda: {"a": member.value()}),
+                (list[member.kind], lambda: self._some(member)),
+                (tuple[int, member.kind], lambda: (1, member.value())),
+            ]
+        )
+        if self.dice.random() < 0.3:
+            generic = new_class(self._name(), (dict[str, T],))
+            return Drawn(generic[member.kind], lambda: generic(a=member.value()))
+        cls = new_class(self._name(), (base,))
+        return Drawn(cls, lambda: cls(members()))
+
+    def extra_items(self, inner):
+        extra = inner()
+        cls = TypedDict(self._name(), {"a": int}, extra_items=extra.kind)  # noqa: UP013 - its name is drawn
+        return Drawn(cls, lambda: {"a": 1, "b": extra.value()})
+
+    def variable(self, inner):
+        """A generic class without its argument."""
+        member, other = inner(), self.leaf()
+        variable = self.dice.choice(
+            [TypeVar("V", default=member.kind), TypeVar("V", other.kind, member.kind)]
+        )
+        cls = dataclasses.make_dataclass(
+            self._name(), [("a", variable)], bases=(Generic[variable],)
+        )
+        return Drawn(cls, lambda: cls(member.value()))
+
+    def constrained(self, inner):
+        member = inner()
+        return self.dice.choice(
+            [
+                self._one_of(pydantic.PositiveInt, 1, 2**70),
+                self._one_of(
+                    Annotated[Decimal | None, pydantic.Field(le=2)], None, Decimal("1.50")
+                ),
+                Drawn(
+                    Annotated[list[member.kind], pydantic.Field(max_length=2)],
+                    lambda: self._some(member),
+                ),
+            ]
+        )
+
+    def private(self, _):
+        return Drawn(Tagged, lambda: Tagged(tags=set(self.dice.sample(TEXTS, 4))))
+
 
 def portrait(value):
     """Return what is equal for two values only if no program could tell them apart."""
     cls = type(value)
     if isinstance(value, pydantic.BaseModel):
         origin = cls.__pydantic_generic_metadata__["origin"] or cls
-        return origin, value.model_fields_set, portrait(vars(value))
+        return (
+            origin,
+            value.model_fields_set,
+            portrait([vars(value), value.model_extra, value.__pydantic_private__]),
+        )
     if dataclasses.is_dataclass(value):
         return cls, [portrait(getattr(value, it.name)) for it in dataclasses.fields(cls)]
     if attrs.has(cls):
         return cls, portrait(attrs.astuple(value, recurse=False))
-    if isinstance(value, dict):
-        return cls, {portrait(key): portrait(member) for key, member in value.items()}
+    if isinstance(value, dict | frozendict):
+        members = {portrait(key): portrait(member) for key, member in value.items()}
+        return cls, members, getattr(value, "default_factory", None)
     if isinstance(value, set | frozenset):
         return cls, frozenset(map(portrait, value))
     if isinstance(value, list | tuple | deque):
-        return cls, list(map(portrait, value))
+        return cls, list(map(portrait, value)), getattr(value, "maxlen", None)
     if isinstance(value, datetime | time):
         return cls, value.isoformat(), value.fold, getattr(value.tzinfo, "key", None)
     return cls, repr(value)

@@ -24,7 +24,6 @@ from typing_extensions import ReadOnly
 
 import mesh
 from mesh.api.sdk.typed.converter import Converter, Role
-from mesh.core.json_values import DETAILS_BYTES_MAX
 from tests.mesh.api.sdk.typed.drawn import BERLIN, Colour, portrait
 from tests.mesh.api.sdk.typed.trips import arrival, loaded
 
@@ -267,11 +266,6 @@ def test_a_quoted_name_is_found_in_the_functions_module():
         (Charge | Line, Refund(1), "a Refund is no Charge"),
         (Sequence[Line], [Line("a", "2")], "[0].count"),
         (datetime, datetime(2027, 1, 4, tzinfo=Nameless()), "ZoneInfo"),
-        (Any, {"a"}, "set"),
-        (dict[str, Any], {"a": {"b"}}, "set"),
-        (dict[str, Any], {"a": b"b"}, "a was b'b'"),
-        (dict[str, Any], {"a": timedelta(1)}, "timedelta"),
-        (dict[str, Any], {"a": {1: "b"}}, "keys"),
         (list[Any], [range(3)], "range"),
         (float, float("nan"), "nan"),
         (list[Login], [Login(password="hunter2")], "[0]['password']"),
@@ -329,7 +323,7 @@ def test_details_hold_no_data():
 def test_the_details_of_a_long_list_are_short():
     entries = [Charge(1), Refund(1)] * 1_000
     packed = Converter(list[Charge | Refund], Role.INPUT).pack(entries, "it")
-    assert len(packed.details) < DETAILS_BYTES_MAX / 50
+    assert len(packed.details) < 400
     assert loaded(list[Charge | Refund], packed.text, details=packed.details) == entries
 
 

@@ -1,18 +1,27 @@
 """A value of a drawn type is refused before anything is paid, or else arrives as it was sent."""
 
+import json
+import os
+import subprocess
+import sys
 from collections import Counter
+from itertools import product
 
 import pytest
 
 import mesh
 from mesh.api.sdk.typed.converter import Converter, Role
+from mesh.core.json_values import compared_details
 from tests.apps.shop import open_shop
+from tests.cli.machine import ROOT
+from tests.mesh.api.sdk.typed import processes
 from tests.mesh.api.sdk.typed.drawn import Drawn, Types, portrait
 from tests.mesh.api.sdk.typed.trips import arrival
 
 SORTS = {
     *("leaf", "union", "twins", "collection", "mapping", "row", "dataclass", "attrs", "subclass"),
-    *("model", "typed_dict", "generic", "recursive"),
+    *("model", "typed_dict", "generic", "recursive", "anything", "frozen", "derived"),
+    *("extra_items", "variable", "constrained", "private"),
 }
 
 
@@ -48,12 +57,37 @@ def check_seeds(seeds):
 
 
 def test_a_value_arrives_in_each_role():
-    check_seeds(range(60))
+    check_seeds(range(100))
 
 
 @pytest.mark.slow
 def test_a_value_of_many_more_types_arrives_in_each_role():
-    check_seeds(range(60, 5_000))
+    check_seeds(range(100, 5_000))
+
+
+def in_process(hash_seed, received):
+    command = [sys.executable, "-m", processes.__name__]
+    environment = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
+    text = json.dumps(received)
+    return json.loads(
+        subprocess.check_output(command, input=text, text=True, cwd=ROOT, env=environment)
+    )
+
+
+@pytest.mark.full
+@pytest.mark.new_interpreter
+def test_a_value_is_the_same_in_each_process_and_unlike_one_with_other_details():
+    identities = in_process(1, None)
+    assert in_process(2, identities) == identities
+
+    for seed, (_, one, other) in enumerate(identities):
+        assert one[0] == other[0], seed
+        assert one[1] != other[1], seed
+        assert one[2:] != other[2:], seed
+        converter = Converter(processes.drawn_values(seed)[1][0], Role.RESULT)
+        for sent, stored in product((one, other), repeat=2):
+            is_same = converter.is_same(*sent[:2], stored[0], compared_details(stored[1]))
+            assert is_same == (sent is stored), seed
 
 
 def declare(app, number, drawn, seen):
