@@ -46,6 +46,12 @@ async def show(task: mesh.Task, messages: Messages) -> Messages:
     return messages
 
 
+async def end(task: mesh.Task, messages: Messages) -> Messages:
+    """Tell the page that no further token follows."""
+    await task.emit([])
+    return messages
+
+
 @mesh.step(timeout="2m", retries=2)
 async def reply(
     task: mesh.Task, earlier: Messages, question: Message, stop: asyncio.Event
@@ -61,6 +67,8 @@ async def reply(
             tokens.append(token)
 
     await task.emit(turn(question, ""))
+    if stop.is_set():
+        return await end(task, turn(question, ""))
     generating = asyncio.create_task(generate())
     stopping = asyncio.create_task(stop.wait())
     try:
@@ -72,7 +80,7 @@ async def reply(
         stopping.cancel()
     text = "".join(tokens)
     await task.spend(DOLLARS_PER_CHARACTER * len(f"{prompt}{text}"))
-    return turn(question, text)
+    return await end(task, turn(question, text))
 
 
 async def answer(task: mesh.Task, chat: Chat, question: Message, stop: asyncio.Event) -> Messages:

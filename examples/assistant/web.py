@@ -1,7 +1,7 @@
 """The web application. A real one signs its users in, and checks its webhooks' signatures."""
 
 import logging
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -83,11 +83,15 @@ async def overview(customer: str) -> dict:
 
 
 @web.post("/customers/{customer}/questions/{question}")
-async def decide(customer: str, question: str, text: Text, employee: Text) -> None:
+async def decide(customer: str, question: str, text: Text, employee: Text) -> bool:
+    """Return whether this is the answer. A colleague may have been faster."""
     # Only this customer's questions can be answered here.
     for asked in await m.questions(under=await m.tenant(app.path, customer)):
         if asked["id"] == question:
-            await m.answer(asked, text, by=employee)
+            with suppress(mesh.Precondition):
+                await m.answer(asked, text, by=employee)
+                return True
+    return False
 
 
 @web.delete("/customers/{customer}")

@@ -146,19 +146,23 @@ def _firings(
     return _cron_firings(schedule, zone, from_ms, is_reverse=is_reverse)
 
 
+def interval_s(schedule: str) -> int:
+    return parse_duration(schedule.lstrip()[len(_EVERY) :])
+
+
 def _interval_firings(
     schedule: str, from_ms: int, seed: bytes, *, is_reverse: bool
 ) -> Iterator[Firing]:
-    interval_s = parse_duration(schedule.lstrip()[len(_EVERY) :])
-    if interval_s < INTERVAL_S_MIN:
+    period_s = interval_s(schedule)
+    if period_s < INTERVAL_S_MIN:
         raise UsageError(
             f"{schedule!r:.80} is too often: an interval is at least {INTERVAL_S_MIN} s",
             hint="for more, let one task loop",
         )
-    offset_s = int.from_bytes(blake2b(seed, digest_size=8).digest()) % interval_s
+    offset_s = int.from_bytes(blake2b(seed, digest_size=8).digest()) % period_s
     from_s = from_ms // 1_000
-    last_s = from_s - (from_s - offset_s) % interval_s
-    for at_s in count(last_s, -interval_s) if is_reverse else count(last_s, interval_s):
+    last_s = from_s - (from_s - offset_s) % period_s
+    for at_s in count(last_s, -period_s) if is_reverse else count(last_s, period_s):
         yield Firing(1_000 * at_s, str(at_s))
 
 
@@ -186,6 +190,7 @@ __all__ = [
     "Firing",
     "check_schedule",
     "check_steps",
+    "interval_s",
     "is_interval",
     "missed_firings",
     "next_firing",

@@ -41,12 +41,14 @@ INSTRUCTIONS: Final = (
 
 
 class Tool(NamedTuple):
-    """An MCP tool's description, argument schemas, required arguments and read-only flag."""
+    """An MCP tool's description, argument schemas and required arguments, and what it may do."""
 
     help: str
     arguments: dict[str, dict[str, Any]]
     required: tuple[str, ...] = ()
     is_read: bool = False
+    #: Whether it may overwrite or end something, so that a client may want to ask its user first.
+    is_destructive: bool = False
 
 
 class Call(NamedTuple):
@@ -121,6 +123,7 @@ TOOLS: Final[dict[str, Tool]] = {
             "after": {**_IDS, "description": "Tasks that must be done first."},
         },
         ("id",),
+        is_destructive=True,
     ),
     "finish": Tool(
         "End your work on a task: done; failed, to be retried later; released for others; "
@@ -133,6 +136,7 @@ TOOLS: Final[dict[str, Tool]] = {
             "next": {"type": "boolean", "description": "Claim the next task, too."},
         },
         ("id", "outcome"),
+        is_destructive=True,
     ),
     "search": Tool(
         "Search tasks, decisions, notes, and errors with their fixes. You can pass a whole error "
@@ -272,7 +276,7 @@ def _tool_definitions() -> list[dict[str, Any]]:
             },
             "annotations": {
                 "readOnlyHint": tool.is_read,
-                "destructiveHint": False,
+                "destructiveHint": tool.is_destructive,
                 "openWorldHint": False,
             },
         }

@@ -148,7 +148,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     kept, named = _edit(context, budget_of(store, subtree), args, period_s)
     if args["hard"]:
         writes = budget_registers.edit_writes(store, subtree, kept, named)
-        writes += budget_registers.per_task_writes(store, subtree, _micros(args["per_task"]))
+        writes += budget_registers.per_task_writes(store, subtree, _limit_micros(args["per_task"]))
     else:
         writes = budget_registers.soft_writes(store, subtree, {**kept, **named})
     await context.submit(writes)
@@ -166,7 +166,7 @@ def _edit(
     base = before or Budget(default_period_s)
     if not args["hard"]:
         _check_ordinary(context, base, args)
-    limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
+    limits = Budget(None, args["runs"], args["tokens"], _limit_micros(args["cost"])).limits
     if not limits and not base.limits:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     refuse_months(args["per"] or "")
@@ -197,7 +197,7 @@ async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetA
     store = context.node.replica.store
     before = tenant_budget_of(store, swarm)
     kept, named = _edit(context, before, args, _PERIODS_S["day"])
-    if (per_task := _micros(args["per_task"])) is None:
+    if (per_task := _limit_micros(args["per_task"])) is None:
         per_task = before.per_task_micros if before else 0
     wanted = TenantSettings({**kept, **named}, args["hard"], per_task)
     # A program states its budget at each start, so write only a change.
@@ -230,6 +230,15 @@ def _period_s(text: str) -> int | None:
     if not seconds:
         raise UsageError(f"{text!r:.60} is not a valid budget period", hint=hint)
     return seconds
+
+
+def _limit_micros(usd: float | None) -> int | None:
+    if usd and usd * MICROS_PER_USD < 1:
+        raise UsageError(
+            f"a budget of ${usd:g} is less than the smallest amount that is counted",
+            hint=f"use 0, or at least {1 / MICROS_PER_USD:f}",
+        )
+    return _micros(usd)
 
 
 def _micros(usd: float | None) -> int | None:

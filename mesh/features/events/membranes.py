@@ -243,7 +243,7 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
                 f"too many --{name} rules: {len(args[name])}", hint=f"use at most {RULES_MAX}"
             )
     if args["where"]:
-        Predicate(args["where"], parse_context(context))
+        Predicate(args["where"], parse_context(context)).check_words()
     existing = membrane_at(replica, subtree)
     accepts = {}
     for text in args["accept"]:

@@ -181,7 +181,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
             hint="for example: --coverage 95 --report coverage.lcov",
         )
     if args["where"]:
-        Predicate(args["where"], parse_context(context))
+        Predicate(args["where"], parse_context(context)).check_words()
     names = {other.name for other in gates_at(context.node.replica.store, subtree)}
     if len(names | {name}) > GATES_MAX:
         raise UsageError(

@@ -33,7 +33,7 @@ from mesh.features.index.subtrees import (
     visit,
 )
 from mesh.features.query.export import TABLE_HINT
-from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named, unknown_stage
+from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
@@ -277,9 +277,8 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
                 f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
-        for word in (word for condition in conditions for word in condition.unknown_stages):
-            error = unknown_stage(word)
-            context.warn(f"{error.message}; {error.hint}")
+    for condition in conditions:
+        condition.check_words(has_tested_all=len(rows) < query.limit)
     _warn_of_missing_values(context, columns, rows)
     _warn_if_full(context, rows, "narrow the query, or continue with --past and the last id")
     return rows

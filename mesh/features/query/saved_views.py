@@ -41,7 +41,7 @@ async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     parsing = parse_context(context)
     # Validate the query before saving it.
     if args["where"] is not None:
-        Predicate(args["where"], parsing)
+        Predicate(args["where"], parsing).check_words()
     if args["sort"] is not None:
         Order.of(args["sort"], parsing)
     columns_of(args["fields"], parsing)

@@ -29,17 +29,13 @@ def is_stage_word(status: str) -> bool:
     return as_choice(status) in _NOT_STATUSES
 
 
-def unknown_stage(word: str) -> UsageError:
-    hint = f"use {', '.join(['open', *Stage])}"
-    return UsageError(f"{word!r:.60} is not a task stage", hint=hint)
-
-
 def stages_named(words: Iterable[str]) -> set[Stage]:
     """Return the stages in which a task that matches one of *words* can be. Raises UsageError."""
     stages: set[Stage] = set()
     for word in words:
         if as_choice(word) not in _WORDS:
-            raise unknown_stage(word)
+            hint = f"use {', '.join(['open', *Stage])}"
+            raise UsageError(f"{word!r:.60} is not a task stage", hint=hint)
         stages |= _WORDS[as_choice(word)]
     return stages
 

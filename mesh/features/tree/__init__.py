@@ -9,6 +9,7 @@ the task rules to whatever is written.
 - `handlers` has the commands `create`, `show`, `update`, `comment`, `move` and `archive`, and
   refuses dependency cycles.
 - `batch` validates the tasks and dependencies of `mesh batch` as a whole, and writes them at once.
+  `plan_keys` refuses the keys with which such a plan would lose its structure.
 - `made_items` notes on a task what its run has created under a key.
 - `kinds` lists and defines kinds.
 - `redact` hides a secret that was written to an item by mistake.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
@@ -18,12 +18,14 @@ from mesh.core.errors import Mistake, NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Write
 from mesh.features.policy.quotas import check_quota
 from mesh.features.query.listing import parse_context
+from mesh.features.tree import plan_keys
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.features.voting.voters import exclusive_task_writes, why_exclusive
 from mesh.operations.args import BatchArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tasks import BATCH_MAX
 from mesh.worknode.items.compose import create_writes
+from mesh.worknode.items.kinds import KindRegistry
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.resumption.pruned import not_found
@@ -68,7 +70,7 @@ class Step:
 def parse_plan(text: str) -> list[Step]:
     """Parse the JSON input of `mesh batch` into tasks, parents first. Raises UsageError."""
     try:
-        document = json.loads(text.removeprefix("\ufeff"))
+        document = json.loads(text.removeprefix("\ufeff"), object_pairs_hook=_without_repeats)
     except (ValueError, RecursionError) as error:
         raise UsageError(
             f"the batch is not valid JSON: {error}", hint=f"{_EXAMPLE}; {_FOR_INPUTS}"
@@ -89,6 +91,17 @@ def parse_plan(text: str) -> list[Step]:
     if not steps:
         raise UsageError("the batch is empty", hint=_EXAMPLE)
     return _with_named_parents(steps)
+
+
+def _without_repeats(pairs: list[tuple[str, Json]]) -> dict[str, Json]:
+    """Refuse a repeated key, of which JSON readers keep only the last."""
+    for key, count in Counter(key for key, _ in pairs).items():
+        if count > 1:
+            raise UsageError(
+                f"a task of the batch has the key {key!r:.60} {count} times",
+                hint="write it once, with a list of its values",
+            )
+    return dict(pairs)
 
 
 def _with_named_parents(steps: Sequence[Step]) -> list[Step]:
@@ -161,6 +174,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
             "the key `input` would become a custom field, which is not `task.input`",
             hint="use `mesh create --input JSON` or m.map; for your own field, write new:input",
         )
+    _check_custom_keys(parse_context(context).registry, steps)
     replica = context.node.replica
     root = context.subtree(args["under"])
     ids, writes = await compose_batch(context, root, steps)
@@ -169,6 +183,22 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         {**reference(replica, task), "ref": step.ref, "depth": step.depth}
         for task, step in zip(ids, steps, strict=True)
     ]
+
+
+def _check_custom_keys(registry: KindRegistry, steps: Sequence[Step]) -> None:
+    names = list(map(_names_of, steps))
+    everyone = set[str]().union(*names)
+    for step, own in zip(steps, names, strict=True):
+        kind = registry.known(step.kind)
+        others = everyone - own
+        for key, value in step.fields.items():
+            if kind.field(key) is None:
+                plan_keys.check_custom_key(step.title, key, value, others)
+
+
+def _names_of(step: Step) -> set[str]:
+    ids = (it for key, it in step.fields.items() if plan_keys.word_of(key) in plan_keys.NAMING)
+    return {plan_keys.name_of(it) for it in (step.title, step.ref, *ids) if it not in (None, "")}
 
 
 async def compose_batch(

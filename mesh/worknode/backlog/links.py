@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
+from mesh.worknode.backlog.merged_tasks import stands_in
 from mesh.worknode.backlog.task import Row
 from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.obstacles import (
@@ -127,6 +128,11 @@ class Links:
             sorted(other for other in needs if self._tasks.is_open_row(other) or other in missing)
         )
 
+    def passed_on_needs(self, ancestor: WorknodeId) -> tuple[WorknodeId, ...]:
+        """Return the unfinished dependencies of an item that also hold up the tasks below it."""
+        needs = self.indexed_needs(ancestor)
+        return needs and tuple(it for it in needs if not stands_in(self._tasks.store, ancestor, it))
+
     def open_subtasks(self, node: WorknodeId) -> tuple[WorknodeId, ...]:
         below = self.tasks_below.get(node)
         if (row := self._rows.get(node)) is not None and row.part is not None:
@@ -217,7 +223,9 @@ class Links:
         found = set(self.waits_for(node))
         for ancestor in () if self.checks_delivery(node) else ancestors_of(self._tasks.store, node):
             row = self._tasks.row(ancestor)
-            needs = self.indexed_needs(ancestor) if row and (row.is_open or not row.is_task) else ()
+            needs = (
+                self.passed_on_needs(ancestor) if row and (row.is_open or not row.is_task) else ()
+            )
             if needs and (obstacle := inherited_dependencies(self, node, ancestor, needs)):
                 found.update(obstacle.on)
         return sorted(found)

@@ -4,6 +4,9 @@ Tasks that were closed as duplicates, and the dependants that their closer had n
 Closing a duplicate makes its dependants wait for the original. A dependency that was added offline
 would miss that, and its task would start too early. So the duplicate notes its original, and such a
 task needs the original too. This is derived on read, and reopening the duplicate undoes it.
+
+The duplicate's parent waits for the original too. That dependency stands in for a subtask, so
+unlike others it does not hold up the parent's other subtasks.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ from mesh.worknode.syntax.text import id_bytes, id_text
 
 #: The dependants that a note names, so that it fits in a field. Further ones count as unseen.
 _NOTED_MAX: Final = 500
+#: On a parent, before the id of each original that stands in for a subtask.
+_STANDS_IN: Final = "_stands_in:"
 
 
 def note_write(
@@ -35,6 +40,14 @@ def note_write(
     """The *relinked* dependants get a dependency of their own, which a person may remove again."""
     ids = [original, *sorted(relinked)[:_NOTED_MAX]]
     return SetRegister(duplicate, NS_PLAIN, DUPLICATE_OF, " ".join(map(id_text, ids)))
+
+
+def stand_in_write(parent: WorknodeId, original: WorknodeId) -> SetRegister:
+    return SetRegister(parent, NS_PLAIN, _STANDS_IN + id_text(original), True)
+
+
+def stands_in(store: Store, parent: WorknodeId, need: WorknodeId) -> bool:
+    return store.value(parent, NS_PLAIN, _STANDS_IN + id_text(need)) is True
 
 
 def with_originals(store: Store, task: WorknodeId, row: Row) -> Row:

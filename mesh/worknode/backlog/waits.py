@@ -158,7 +158,9 @@ class Waits:
             if is_stacked:
                 continue
             needs = (
-                self._tasks.links.indexed_needs(ancestor) if row.is_open or not row.is_task else ()
+                self._tasks.links.passed_on_needs(ancestor)
+                if row.is_open or not row.is_task
+                else ()
             )
             if needs and not ignore_dependants and self._tasks.links.checks_delivery(node):
                 continue

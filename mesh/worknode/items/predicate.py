@@ -26,6 +26,7 @@ from mesh.worknode.items.schema import Field, ValueType
 from mesh.worknode.lifecycle.stage import STAGE_WORDS
 from mesh.worknode.syntax.fuzzy_match import (
     FIELD_ALIASES,
+    alternatives,
     as_choice,
     choice_of,
     nearest,
@@ -129,12 +130,14 @@ class Predicate:
     parsing: ParseContext
     #: Whether `stage = open` and the like select stages, as they do for `--stage`.
     has_stage_words: bool = True
-    #: The values of `stage` that select none. An item's own field may still have them.
-    unknown_stages: list[str] = field(factory=list, init=False)
     #: Names that no kind declares. An item may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.
     names: set[str] = field(factory=set, init=False)
+    #: The words that are compared with `status` or `stage` but name none, by that field's name.
+    _unknown_words: list[tuple[str, str]] = field(factory=list, init=False, repr=False)
+    #: The values of those fields in the tested items, as far as these are the items' own.
+    _met: set[tuple[str, str]] = field(factory=set, init=False, repr=False)
     _tokens: list[tuple[str, str]] = field(factory=list, repr=False)
     _test: Test = field(init=False, repr=False)
     #: For a test that passes only with certain statuses: those, as they were written.
@@ -154,7 +157,32 @@ class Predicate:
             )
 
     def __call__(self, view: View) -> bool:
+        for name, _ in self._unknown_words:
+            if own := view["status"] if name == "status" else view["fields"].get("stage"):
+                self._met.add((name, as_choice(str(own))))
         return self._test(view)
+
+    def check_words(self, *, has_tested_all: bool = True) -> None:
+        """
+        Refuse a mistyped status or stage, which would select nothing, or after `!=` everything.
+
+        Call it for a new condition, and not for a stored one. After a query, the tested items may
+        have shown that the word is a value of the user's own.
+        """
+        for name, word in self._unknown_words:
+            known = [*STAGE_WORDS] if name == "stage" else self._known_statuses()
+            if (name, as_choice(word)) in self._met:
+                continue
+            if name == "stage":
+                may_be_own = not has_tested_all or any(it == name for it, _ in self._met)
+            else:
+                may_be_own = not self.parsing.registry.statuses()
+            if nearest(word, known) or not may_be_own:
+                raise _unknown_word(name, word, known)
+
+    def _known_statuses(self) -> list[str]:
+        registry = self.parsing.registry
+        return list(dict.fromkeys(chain.from_iterable(map(registry.statuses, registry.kinds))))
 
     @property
     def statuses(self) -> tuple[str, ...]:
@@ -281,21 +309,26 @@ class Predicate:
             # Options such as `--assignee none` quote the word too, so it keeps both meanings.
             matching: tuple[Json, ...] = (None, "", [], text) if is_quoted else (None, "", [])
             return lambda view: (get(view) in matching) == (sign != "!=")
-        if field_ref.name == "status" and sign == "!=":
-            return lambda view: not self._has_status(view, text)
         if field_ref.name == "status" and sign in _EQUAL:
-            # An item without a status equals a text without a word.
-            statuses = (text,) if as_choice(text) else ()
-            return self._only_with(statuses, lambda view: self._has_status(view, text))
+            return self._status_test(sign, text)
         if field_ref is _STAGE and sign in _EQUAL and self.has_stage_words:
             if as_choice(text) not in STAGE_WORDS:
-                self.unknown_stages.append(text)
+                self._unknown_words.append(("stage", text))
             return lambda view: _has_stage(view, text) == (sign != "!=")
         expected = self._read(field_ref, text)
         if sign in _EQUAL:
             return lambda view: _is_like(get(view), expected) == (sign != "!=")
         compare = _COMPARE[sign]
         return lambda view: _is_ordered(compare, get(view), expected)
+
+    def _status_test(self, sign: str, text: str) -> Test:
+        # An item without a status equals a text without a word.
+        statuses = (text,) if as_choice(text) else ()
+        if statuses and not any(choice_of(text, (it,)) for it in self._known_statuses()):
+            self._unknown_words.append(("status", text))
+        if sign == "!=":
+            return lambda view: not self._has_status(view, text)
+        return self._only_with(statuses, lambda view: self._has_status(view, text))
 
     def _has_status(self, view: View, text: str) -> bool:
         """Return whether an item has the status *text* or a synonym, as `done` for completed."""
@@ -312,6 +345,15 @@ class Predicate:
             ahead_ms = 1_000 * parse_duration(moment[2]) if moment[2] else 0
             return iso(self.parsing.now_ms + (-ahead_ms if moment[1] == "-" else ahead_ms))
         return to_json(parse(schema, text, self.parsing))
+
+
+def _unknown_word(name: str, word: str, known: list[str]) -> UsageError:
+    if name == "stage":
+        hint = f"{alternatives(word, known)}; for a field of your own, write {NEW}stage"
+        return UsageError(f"{word!r:.60} is not a task stage", hint=hint)
+    is_stage = as_choice(word) in STAGE_WORDS
+    hint = f"it is a stage, so write: stage = {word}" if is_stage else alternatives(word, known)
+    return UsageError(f"{word!r:.60} is not a known status", hint=hint)
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
+from datetime import timedelta
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -31,6 +32,7 @@ from mesh.api.sdk.session import Session
 from mesh.api.sdk.signatures import signature_of
 from mesh.api.sdk.typed.annotations import NO_ANNOTATION, Unresolved, hint_of, namespace_of
 from mesh.api.sdk.typed.converter import Converter, Role
+from mesh.api.sdk.values import schedule_of
 from mesh.api.sdk.work import BlockingTask, Task
 from mesh.core.errors import UsageError
 from mesh.core.handler_names import checked_name, skill_of
@@ -297,16 +299,19 @@ class Handler[I, R]:
 
     @overload
     def schedule(
-        self, m: Session, cron: str, value: I, /, *, timezone: str | None = None,
+        self, m: Session, cron: str | timedelta, value: I, /, *,
+        timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> _Soon[str]: ...  # fmt: skip
     @overload
     def schedule(
-        self, m: Blocking, cron: str, value: I, /, *, timezone: str | None = None,
+        self, m: Blocking, cron: str | timedelta, value: I, /, *,
+        timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> str: ...  # fmt: skip
     def schedule(
-        self, m: Session | Blocking, cron: str, value: I, /, *, timezone: str | None = None,
+        self, m: Session | Blocking, cron: str | timedelta, value: I, /, *,
+        timezone: str | None = None,
         overlap: bool = False, **options: Unpack[Options],
     ) -> Any:  # fmt: skip
         """
@@ -315,7 +320,9 @@ class Handler[I, R]:
         *cron* may be an interval, such as `"every 45m"`. A later call with the same tenant and key
         replaces the schedule.
         """
-        return Submission(self, m, options).schedule(cron, value, timezone, overlap=overlap)
+        return Submission(self, m, options).schedule(
+            schedule_of(cron), value, timezone, overlap=overlap
+        )
 
     @overload
     def unschedule(

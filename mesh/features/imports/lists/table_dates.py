@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from typing import Final, Literal
 
 from mesh.core.errors import UsageError
@@ -60,7 +60,7 @@ def parse_date(cell: str, order: DateOrder, *, is_start: bool = False) -> int | 
             return round(moment.timestamp() * 1_000)
     is_ambiguous = False
     if serial := _SERIAL.fullmatch(cell):
-        cell = str(_SERIAL_EPOCH + timedelta(int(serial[1])))
+        cell = _serial_text(serial)
     elif named := _NAMED.fullmatch(cell):
         day, _, month, year, clock = named.groups()
         cell = f"{day} {_GERMAN_MONTHS.get(month.lower(), month)} {_year(year)}{clock}"
@@ -80,6 +80,13 @@ def parse_date(cell: str, order: DateOrder, *, is_start: bool = False) -> int | 
         if is_ambiguous:
             raise AmbiguousDate(error.message, hint=error.hint) from None
         return None
+
+
+def _serial_text(serial: re.Match[str]) -> str:
+    """The fraction is the time of day. Without one, a spreadsheet means only the day."""
+    seconds = round(float(serial[0].replace(",", ".")) * timedelta(1).total_seconds())
+    moment = datetime.combine(_SERIAL_EPOCH, time()) + timedelta(seconds=seconds)
+    return str(moment.date() if moment.time() == time() else moment)
 
 
 def _year(digits: str) -> str:

@@ -111,6 +111,12 @@ def test_spreadsheet_serial_numbers_become_dates() -> None:
     assert items[0].fields["due"] == items[1].fields["due"]
 
 
+def test_the_fraction_of_a_serial_number_is_the_time_of_day() -> None:
+    rows = b"task;due\na;46450,375\nb;2027-03-04 09:00\nc;46450.0\nd;2027-03-04\n"
+    first, second, third, fourth = (item.fields["due"] for item in items_of(rows, "x.csv"))
+    assert (first, third) == (second, fourth)
+
+
 def test_fractional_progress_becomes_percent() -> None:
     items = items_of(b"task;progress\na;0,5\nb;1\n", "x.csv")
     assert [item.fields["progress"] for item in items] == [50, 100]

@@ -133,6 +133,5 @@ async def test_a_condition_takes_the_words_of_the_stage_option(tmp_path):
         assert await found(where="stage in (lead, completed)") == {"lead", "done"}
         assert "lead" not in await found(where="stage = open")
         assert anna.context.warnings == []
-        assert await found(where="stage = runing") == set()
-        (warning,) = anna.context.warnings
-        assert "'runing' is not a task stage" in warning
+        with pytest.raises(UsageError, match="'runing' is not a task stage"):
+            await found(where="stage = runing")
