@@ -93,6 +93,16 @@ def test_each_of_many_inputs_finds_its_own_task(shop, book):
     assert len(shop.booked) == sum(map(len, known.values()))
 
 
+def test_a_map_that_waits_for_room_gives_each_input_one_task(shop, book):
+    shop.m.ask("update", node=shop.app.swarm(shop.m), set=[["tasks_max", 2]])
+    shop.serve()
+    entries = [CHARGE, REFUND] * 3
+
+    assert book.map(shop.m, entries, key="a") == ["Charge", "Refund"] * 3
+    assert book.map(shop.m, entries[::-1], key="a") == ["Refund", "Charge"] * 3
+    assert len(shop.booked) == 6
+
+
 def test_a_task_from_another_program_is_found_although_it_has_no_details(shop):
     pay = mesh.Handler[dict[str, Any], None](shop.app, "pay")
     under = shop.app.swarm(shop.m)

@@ -46,8 +46,9 @@ class Inputs:
         self.packed = packed
         self.has_one_key = has_one_key
         self._converter = converter
-        #: The keys that inputs of this call have, and those that hold other values than an input's.
-        self._taken = set[str]()
+        #: The keys that the inputs have so far, in their order.
+        self._taken: dict[str, None] = {}
+        #: For each input, the keys that hold another value.
         self._of_others = set[tuple[tuple[str, str], str]]()
         #: For each input, an occurrence below which no key is left for it.
         self._lowest: dict[tuple[str, str], int] = {}
@@ -80,6 +81,7 @@ class Inputs:
         size = len(tasks)
         while True:
             first = len(created)
+            self._release_keys(start + first)
             asked = tasks[first : first + size]
             sent = [self._task(at, *task) for at, task in enumerate(asked, start + first)]
             response = await send(sent)
@@ -87,14 +89,17 @@ class Inputs:
             stored = response.get("stored")
             is_resolved = stored and self._resolve(start + first, sent, len(accepted) - 1, *stored)
             created += accepted[:-1] if is_resolved else accepted
-            if unaccepted := sent[len(created) - first :]:
-                self._taken -= {more["key"] for _, more in unaccepted}
-                self._lowest.clear()
-            has_stopped = (unaccepted or response["differs"]) and not is_resolved
+            has_stopped = (len(accepted) < len(sent) or response["differs"]) and not is_resolved
             if has_stopped or len(created) == len(tasks):
                 return {**response, "created": created}
             # The next inputs are likely to need a comparison too, so do not send all each time.
             size = 2 * len(accepted)
+
+    def _release_keys(self, position: int) -> None:
+        """Free the keys of the inputs from *position* on, which have got no task."""
+        while len(self._taken) > position:
+            self._taken.popitem()
+            self._lowest.clear()
 
     def _task(self, position: int, title: str, more: dict[str, Any]) -> _Task:
         packed = self.packed[position]
@@ -118,7 +123,7 @@ class Inputs:
                 if is_free(key := prefix + input_suffix(packed.text, occurrence)):
                     self._lowest[same] = occurrence + 1
                     break
-        self._taken.add(key)
+        self._taken[key] = None
         return key
 
     def _resolve(self, start: int, sent: list[_Task], at: int, text: str, details: str) -> bool:

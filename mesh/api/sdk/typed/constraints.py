@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
 
-#: These choose the member of a union, which a value's details do here.
-_SELECTORS: Final = frozenset({"Discriminator", "Tag"})
+#: The classes of metadata that only says how Pydantic is to read JSON, which shapes do here.
+_ABOUT_READING: Final = frozenset(
+    {"Discriminator", "EncodedBytes", "EncodedStr", "FailFast", "Json", "Strict", "Tag"}
+)
 
 
 def constraints_in(metadata: Iterable[object]) -> list[object]:
@@ -25,7 +27,8 @@ def constraints_in(metadata: Iterable[object]) -> list[object]:
         if "pydantic" in packages and hasattr(part, "metadata"):  # A `Field`.
             found += constraints_in(part.metadata)
         elif "annotated_types" in packages or hasattr(part, "__get_pydantic_core_schema__"):
-            found += [] if type(part).__name__ in _SELECTORS else [part]
+            is_about_reading = type(part).__name__ in _ABOUT_READING or hasattr(part, "union_mode")
+            found += [] if is_about_reading else [part]
     return found
 
 

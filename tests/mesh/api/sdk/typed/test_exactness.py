@@ -185,6 +185,8 @@ def _id(parameter):
         (Any, [defaultdict(int, a=1), Counter("aab")]),
         (Basket, Basket({"a": 1}, 100, ["a"])),
         (PositiveInt | Annotated[int, Field(lt=0)], -1),
+        (Annotated[list[int], Field(strict=True, fail_fast=True)], [1]),
+        (Annotated[int | str, Field(union_mode="left_to_right")], 1),
         (Annotated[Cat | Dog, Field(discriminator="kind")], Dog(kind="dog")),
     ],
     ids=_id,
