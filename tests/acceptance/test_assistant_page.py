@@ -4,16 +4,23 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
 
 import httpx
 import pytest
 
-from tests.acceptance.test_assistant import EXAMPLE, ChatPage, is_serving, until
-from tests.browser import chromium
+from tests.browser import Page, chromium
+from tests.cli.machine import ROOT
 from tests.ports import free_port
-from tests.test_examples import ON_LOOPBACK
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
+#: Runs the example, and keeps its node off the network.
+MAIN = """
+import functools, mesh
+mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
+import main
+"""
 #: Holds up the requests with this method, apart from stops, until `release()`.
 HOLD = """
 const online = fetch, released = new Promise((resolve) => (window.release = resolve));
@@ -26,19 +33,26 @@ window.fetch = (path, request) =>
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory):
-    folder = shutil.copytree(EXAMPLE, tmp_path_factory.mktemp("assistant") / "example")
+    folder = shutil.copytree(
+        ROOT / "examples/assistant", tmp_path_factory.mktemp("assistant") / "example"
+    )
     port = free_port()
     url = f"http://127.0.0.1:{port}"
     variables = {"PATH": os.environ["PATH"], "HOME": str(folder), "PORT": str(port)}
-    command = [sys.executable, "-c", ON_LOOPBACK, "main.py"]
+    command = [sys.executable, "-c", MAIN]
     with (
         chromium() as driver,
         subprocess.Popen(command, cwd=folder, env=variables) as program,
         httpx.Client(base_url=f"{url}/customers/", trust_env=False) as http,
     ):
+
+        def is_serving():
+            with suppress(httpx.TransportError):
+                return http.get(url).is_success
+
         try:
-            until(lambda: is_serving(http, url), "the web application")
-            yield lambda customer: ChatPage(driver, f"{url}/?customer={customer}"), http
+            wait_until(is_serving, "the web application", within_s=120)
+            yield lambda customer: Page(driver, f"{url}/?customer={customer}"), http
             driver.get("about:blank")
         finally:
             program.terminate()
@@ -47,18 +61,18 @@ def service(tmp_path_factory):
 def test_stop_just_after_send_stops_that_reply(service):
     open_page, _ = service
     page = open_page("hasty")
-    page.say("First")
-    page.wait_for_last("said: First ")
+    page.type("input", "First\n")
+    page.one("main p", "said: First")
     page.until(lambda: page.texts("#overview") != ["Has spent $0.0000."], "the end of the reply")
     page.run(HOLD, "POST")
-    page.say("Second")
+    page.type("input", "Second\n")
     page.click("#stop")
     page.until(lambda: page.all("#stop:enabled"), "the stop")
     page.run("release()")
-    page.say("Third")
+    page.type("input", "Third\n")
 
-    texts = page.wait_for_last("said: Third ")
-    assert texts[2:5] == ["Second", "", "Third"]
+    page.one("main p", "said: Third")
+    assert page.texts("main p")[2:5] == ["Second", "", "Third"]
 
 
 def test_a_no_after_a_colleagues_yes_is_shown_as_too_late(service):

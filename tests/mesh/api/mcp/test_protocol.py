@@ -153,3 +153,9 @@ async def test_every_tool_does_its_job(tmp_path: Path) -> None:
             text = await call(mesh, "finish", id=first, outcome=outcome, text="later")
             assert f"[{status}]" in text
         assert await call(mesh, "ready") == "Nothing is ready."
+
+
+def test_the_tools_that_change_a_task_are_marked_as_destructive():
+    tools = result(request("tools/list"))["tools"]
+    marked = {tool["name"] for tool in tools if tool["annotations"]["destructiveHint"]}
+    assert marked == {"update", "finish"}
