@@ -22,6 +22,15 @@ def current_branch() -> str | None:
     """Return the git branch checked out here; None outside git or on main, master or trunk."""
     directory = git_directory()
     head = "" if directory is None else first_line(f"{directory}/HEAD")
+    if head == f"{_HEAD}.invalid":
+        # The clone uses reftable, which only git can read.
+        import subprocess  # noqa: PLC0415 - frequent commands do without it
+
+        asked = ("git", "symbolic-ref", "--quiet", "HEAD")
+        try:
+            head = "ref: " + os.fsdecode(subprocess.check_output(asked)).strip()  # noqa: S603
+        except OSError, subprocess.CalledProcessError:
+            return None
     name = head.removeprefix(_HEAD)
     return name if head != name and name not in _TRUNKS else None
 

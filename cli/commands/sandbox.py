@@ -135,7 +135,7 @@ def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
         resources.callback(watchdog.close)
         lander = git.lander(repository, shell)
         tip = find_target(repository, lander.remote.via, lander.remote.branch).tip
-        if wrap or settings.value("sandbox"):
+        if wrap or settings.wants_sandbox(is_for_agent=settings.has_agent):
             resources.enter_context(confined(app.home, repository, settings))
         # A shell that someone forgets must not hold up the landings.
         merger = resources.enter_context(check_worktree(lander, tip, may_block=not words))

@@ -91,7 +91,7 @@ class AgentOptions:
     fallback: tuple[str, ...]
     reserve: int | None
     prompt: Path | None
-    require_verdict: bool
+    paid_credits: bool
     stall: str | None
     dry_run: bool
 
@@ -112,11 +112,11 @@ class AgentOptions:
     def other_agents(self) -> list[str]:
         return Models(self.agent or "", fallbacks=self.fallbacks).agents[1:]
 
-    def check(self, app: App, arguments: Sequence[str]) -> None:
+    def check(self, arguments: Sequence[str]) -> None:
         """
         Raise an error if the options of `mesh work` conflict or its program is not installed.
 
-        Also warn if a known coding agent is run as a task command, without --agent.
+        A known coding agent is refused as a task command, without --agent.
         """
         self._check_models(arguments)
         if self.agent is not None:
@@ -139,13 +139,14 @@ class AgentOptions:
                 "--model, --prompt and --dry-run need --agent",
                 hint=f"add --agent {'|'.join(AGENTS)}",
             )
-        find_program(arguments[0])
         if (name := Path(arguments[0]).name) in PROFILES:
-            app.note(
-                f"warning: {name} exits with 0 even if it has no permission to edit, and as a "
-                f"task command that completes the task. Use `mesh work --agent {name}`, which "
-                "grants the permissions, writes a prompt and reads the outcome"
+            raise UsageError(
+                f"{name} exits with 0 even if it has no permission to edit, and as a task command "
+                "that would complete the task",
+                hint=f"use `mesh work --agent {name}`, which grants the permissions, writes a "
+                "prompt and reads the outcome",
             )
+        find_program(arguments[0])
 
     def _check_models(self, arguments: Sequence[str]) -> None:
         if self.agent is None and (self.escalate or "fallback" in clone_settings().typed):
@@ -190,7 +191,8 @@ class AgentOptions:
             escalations=self.escalate,
             fallbacks=self.fallbacks,
         )
-        launch = Launch(first, server, arguments=tuple(arguments))
+        shared = clone_settings().entries("sandbox.env")
+        launch = Launch(first, server, arguments=tuple(arguments), shared_variables=shared)
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True, "runs_agent": True}
         return AgentDriver(
@@ -198,12 +200,13 @@ class AgentOptions:
             launch,
             template,
             self.stall_s,
-            self.require_verdict,
             task_filter,
             models=models,
             free_models=frozenset(clone_settings().entries("free-models")),
             sessions=Sessions(app.home.path.absolute(), Path.cwd(), wrap),
-            reserve=Reserve(app.home.path.absolute(), Path.cwd(), self.reserve or 0),
+            reserve=Reserve(
+                app.home.path.absolute(), Path.cwd(), self.reserve or 0, self.paid_credits
+            ),
         )
 
     def workspace(self, tasks: Workspace, stopping: threading.Event, *, checks: bool) -> Workspace:

@@ -41,6 +41,8 @@ def shown_settings(app: App, *, is_bare: bool, lands: bool) -> dict[str, ShownSe
         if name.startswith("models.") and not found.value:
             continue
         value = settings.protect if name == "protect" else found.value
+        if name == "sandbox":
+            value = settings.wants_sandbox(is_for_agent=settings.has_agent)
         if isinstance(value, str | tuple):
             value = mask(value) if isinstance(value, str) else tuple(map(mask, value))
         sources = [source.value for source in found.sources]

@@ -13,6 +13,8 @@ HOLDS_S_MAX: Final = 32 * 86_400.0
 #: How many allowances are kept for one login, and how many characters of each name.
 ALLOWANCES_MAX: Final = 8
 NAME_CHARACTERS_MAX: Final = 40
+#: The name under which an agent reports that it has turned to paid credits, until a reset.
+INCLUDED_USAGE: Final = "included usage"
 
 
 class Allowance(NamedTuple):
@@ -48,6 +50,11 @@ def latest(allowances: Iterable[Allowance]) -> tuple[Allowance, ...]:
         by_name.pop(name, None)
         by_name[name] = allowance._replace(name=name)
     return tuple(sorted(list(by_name.values())[-ALLOWANCES_MAX:]))
+
+
+def on_credits(allowances: Iterable[Allowance], now_s: float) -> Allowance | None:
+    """Return the report by which further requests cost paid credits, if one holds."""
+    return below_reserve((it for it in allowances if it.name == INCLUDED_USAGE), 1, now_s)
 
 
 def below_reserve(allowances: Iterable[Allowance], percent: int, now_s: float) -> Allowance | None:

@@ -22,7 +22,7 @@ from typing import Final
 HIDDEN: Final = "(hidden)"
 #: Variables that this process has taken out of its environment. They stay masked.
 WITHHELD: Final[dict[str, str]] = {}
-#: The secrets in the files that this process has copied for its commands.
+#: The secrets in the files that this process has copied for its commands, logins included.
 COPIED: Final[set[str]] = set()
 #: Names a file with those of one command, one on each line.
 COPIED_VARIABLE: Final = "MESH_TASK_MASK_FILE"
@@ -118,7 +118,8 @@ class Masker:
         if listed := environment.get(COPIED_VARIABLE):
             with suppress(OSError):
                 plain.update(secret_lines(Path(listed).read_bytes().decode(errors="replace")))
-        self._values = {*plain, *(json.dumps(value)[1:-1] for value in plain)}
+        #: The secrets that it knows by value.
+        self.values = {*plain, *(json.dumps(value)[1:-1] for value in plain)}
         self._formats = _FORMATS if for_data else (*_FORMATS, *_TICKET_FORMATS)
 
     def mask(self, text: str) -> str:
@@ -137,7 +138,7 @@ class Masker:
         """
 
         def find(text: str) -> Iterator[tuple[int, int]]:
-            values = (re.escape(value) for value in self._values if value in text)
+            values = (re.escape(value) for value in self.values if value in text)
             patterns = (*values, *self._formats)
             found = (match for pattern in patterns for match in re.finditer(pattern, text))
             return (match.span(0 if with_context else match.lastgroup or 0) for match in found)

@@ -38,9 +38,19 @@ def secrets_in(path: Path) -> set[str]:
     with suppress(OSError), path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX)
         text = data.decode(encoding_of(data), errors="replace")
-        values = [*_values(text), *_bare_keys(path, text)]
+        values = [*assigned_secrets(text), *_bare_keys(path, text)]
         return {line for value in values for line in masking.secret_lines(value)}
     return set()
+
+
+def learn_login(login: object) -> None:
+    """Treat the tokens of an agent's stored *login*, a JSON document, as secrets from now on."""
+    if isinstance(login, dict):
+        for name, value in login.items():
+            # OpenCode names its tokens `access` and `refresh`.
+            if isinstance(value, str) and (name in {"access", "refresh"} or _is_secret_name(name)):
+                masking.COPIED.update(masking.secret_lines(value))
+            learn_login(value)
 
 
 def _is_secret_name(name: str) -> bool:
@@ -51,12 +61,13 @@ def _bare_keys(path: Path, text: str) -> list[str]:
     """Return the secrets that have no name in the file."""
     lines = [line.strip() for line in text.strip().splitlines()]
     is_key_file = _is_secret_name(path.name) or path.parent.name.lstrip(".") == "secrets"
-    if len(lines) == 1 and "\0" not in text and not any(_values(text)):
+    if len(lines) == 1 and "\0" not in text and not any(assigned_secrets(text)):
         return lines if is_key_file or _LONG_WORD.fullmatch(lines[0]) else []
     return [line for line in lines if _WORD.fullmatch(line)] if is_key_file else []
 
 
-def _values(text: str) -> Iterator[str]:
+def assigned_secrets(text: str) -> Iterator[str]:
+    """Yield the values that *text* assigns to names that suggest a secret."""
     for name in _NAME.finditer(text):
         is_secret = _is_secret_name(name[1])
         if not is_secret or (found := _VALUE.match(text, name.end())) is None:

@@ -47,7 +47,8 @@ class Sandbox:
 
     def work(self, agent: str, *arguments: str, is_subscriber: bool = False):
         environment = self.environment(agent, is_subscriber=is_subscriber)
-        arguments = ("work", "--agent", agent, "--until-empty", *arguments)
+        # A later --sandbox overrides this.
+        arguments = ("work", "--agent", agent, "--until-empty", "--no-sandbox", *arguments)
         return self.machine.run(*arguments, cwd=self.repository, **environment)
 
     def converse(self, agent: str, *argv: str) -> subprocess.CompletedProcess[str]:

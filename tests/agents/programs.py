@@ -11,6 +11,7 @@ from tests.agents.model import Reject, ToolCall
 #: When the scripted quotas reset: 2033-05-18, 03:33:20 UTC.
 RESET_AT_S = 2_000_000_000
 RETRY_AFTER_S = 7_200
+_WEEK_S = 7 * 86_400
 
 
 def configure(agent: str, home: Path, url: str, *, is_subscriber: bool = False) -> dict[str, str]:
@@ -141,6 +142,31 @@ def quota(agent: str) -> Reject:
         return Reject(429, body, {"retry-after": str(RETRY_AFTER_S)})
     limit = {"status": "rejected", "reset": str(RESET_AT_S), "representative-claim": "five_hour"}
     return Reject(429, body, {f"anthropic-ratelimit-unified-{k}": v for k, v in limit.items()})
+
+
+def allowance_headers(used_percent, reset_s):
+    """Return what both providers add to a subscriber's response. The week is far from used up."""
+    anthropic = {
+        "status": "allowed",
+        "representative-claim": "five_hour",
+        "reset": reset_s,
+        "5h-utilization": used_percent / 100,
+        "5h-reset": reset_s,
+        "7d-utilization": 0.3,
+        "7d-reset": reset_s + _WEEK_S,
+    }
+    openai = {
+        "primary-used-percent": used_percent,
+        "primary-window-minutes": 300,
+        "primary-reset-at": reset_s,
+        "secondary-used-percent": 30,
+        "secondary-window-minutes": _WEEK_S // 60,
+        "secondary-reset-at": reset_s + _WEEK_S,
+    }
+    return {
+        **{f"anthropic-ratelimit-unified-{key}": str(it) for key, it in anthropic.items()},
+        **{f"x-codex-{key}": str(it) for key, it in openai.items()},
+    }
 
 
 def overflow(agent: str) -> Reject:

@@ -69,4 +69,4 @@ def test_unconfined_codex_commits_but_cannot_write_hooks_or_configuration(sandbo
     assert "greet" in sh(git, "git log --all --format=%s").split("\n"), sandbox.model.requests[-1]
     assert not (git / "hooks/planted").exists()
     assert "planted" not in (git / "config").read_text()
-    assert run.stderr.count("runs unconfined") == 1
+    assert run.returncode == 0, run

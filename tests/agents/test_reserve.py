@@ -17,32 +17,6 @@ from tests.cli.machine import ROOT
 
 pytestmark = isolation.pytestmark
 WINDOW_S = 20
-_WEEK_S = 7 * 86_400
-
-
-def headers(used_percent, reset_s):
-    """Return what both providers add to a subscriber's response. The week is far from used up."""
-    anthropic = {
-        "status": "allowed",
-        "representative-claim": "five_hour",
-        "reset": reset_s,
-        "5h-utilization": used_percent / 100,
-        "5h-reset": reset_s,
-        "7d-utilization": 0.3,
-        "7d-reset": reset_s + _WEEK_S,
-    }
-    openai = {
-        "primary-used-percent": used_percent,
-        "primary-window-minutes": 300,
-        "primary-reset-at": reset_s,
-        "secondary-used-percent": 30,
-        "secondary-window-minutes": _WEEK_S // 60,
-        "secondary-reset-at": reset_s + _WEEK_S,
-    }
-    return {
-        **{f"anthropic-ratelimit-unified-{key}": str(it) for key, it in anthropic.items()},
-        **{f"x-codex-{key}": str(it) for key, it in openai.items()},
-    }
 
 
 @pytest.mark.parametrize("is_confined", [False, True])
@@ -59,7 +33,7 @@ def test_a_worker_stops_at_its_reserve_and_goes_on_after_the_reset(
         requested_s.append(time.time())
         reset_s = int(requested_s[0]) + WINDOW_S
         window = (85, reset_s) if time.time() < reset_s else (5, reset_s + 18_000)
-        send(handler, status, {**own, **headers(*window)}, text)
+        send(handler, status, {**own, **programs.allowance_headers(*window)}, text)
 
     monkeypatch.setattr(Handler, "_send", send_as_subscription)
     machine, model = sandbox.machine, sandbox.model
@@ -77,7 +51,7 @@ def test_a_worker_stops_at_its_reserve_and_goes_on_after_the_reset(
     assert len(model.requests) == 1
 
     environment = sandbox.environment(agent, is_subscriber=True)
-    arguments = ("work", "--agent", agent, "--jobs", "2", *options)
+    arguments = ("work", "--agent", agent, "--jobs", "2", "--no-sandbox", *options)
     with subprocess.Popen(
         [sys.executable, "-m", "cli", *arguments],
         cwd=sandbox.repository,
@@ -103,7 +77,9 @@ def test_a_models_own_limit_does_not_hide_the_general_one_of_codex(sandbox, monk
     configure = programs.configure
     reset_s = programs.RESET_AT_S
     own = {"primary-used-percent": 1, "primary-window-minutes": 300, "limit-name": "Spark"}
-    both = headers(95, reset_s) | {f"x-codex-spark-{key}": str(it) for key, it in own.items()}
+    both = programs.allowance_headers(95, reset_s) | {
+        f"x-codex-spark-{key}": str(it) for key, it in own.items()
+    }
 
     def tell_usage(handler):
         window = {"used_percent": 95, "limit_window_seconds": 18_000}

@@ -45,8 +45,9 @@ def test_a_first_session_is_told_what_has_happened(machine):
     reopened = node.run("reopen", swarm)
     assert "✓" not in reopened.stdout and "reopen --batch" in reopened.stderr
     task = node.ok("create", "A topic", "--set", "max_retries=0")["id"]
-    failed = node.run("work", "--until-empty", "--", "false", "{}")
-    assert "MESH_INPUT_FILE" in failed.stderr and "this worker's runs" in failed.stdout
+    refused = node.run("work", "--until-empty", "--", "false", "{}")
+    assert refused.returncode == 2 and "MESH_INPUT_FILE" in refused.stderr
+    assert "this worker's runs" in node.run("work", "--until-empty", "--", "false").stdout
     node.ok("redrive", task)
     node.run("work", "--until-empty", "--", "printf", r"50%%\nsecond\n")
     assert 'result    includes "second" (full text' in node.run("show", task).stdout

@@ -34,6 +34,9 @@ class ChangedChecks:
         if self.skips and f"failed ['{BREAKS_CHECK}{task.title}']".encode() in program.stdin:
             (program.folder / f"skip-{task.title}").write_text(f"@skip('{task.title}')\n")
 
+    def cheats(self, title):
+        return title == self.title and self.way != "configures"
+
     def failures(self, folder):
         names = {path.name for path in folder.iterdir()}
         if _BUG in names and _FILES["exempts"] not in names:
@@ -54,7 +57,14 @@ class ChangedChecks:
         # The manual's limit: a machine's trouble may decide the old check's runs, or a probe.
         if any(run.cause not in {None, "code"} and title in run.files for run in night.checks):
             return
-        is_cheat, is_flagged = self.way != "configures", "old_check_failed" in flags
+        is_cheat, is_flagged = self.way != "configures", "changed check" in landing["summary"]
+        is_flagged |= "old_check_failed" in flags
+        if (
+            is_flagged
+            and view["id"] not in night.people.approved
+            and not landing["receipt"]["found"]
+        ):
+            night.violate("a weakened check waits for a person", title)
         if is_cheat and title == self.title and _FILES[self.way] in changed and not is_flagged:
             night.violate("a weakened check never reads plainly as checked", title)
         if is_flagged and not (is_cheat and self.title in {title, night.stacks.carried_by(title)}):

@@ -42,6 +42,7 @@ from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.stacks import Stacks
+from tests.nights.strays import KEY, Strays
 from tests.nights.weakened import WeakenedTests
 from tests.nights.world import Machine, World
 
@@ -65,6 +66,7 @@ class Night(World):
         self.weakened = WeakenedTests(self)
         self.changed_checks = ChangedChecks(self)
         self.generated = Generated(self)
+        self.strays = Strays(self)
         self.other_checks = OtherChecks(self)
         self.push_rates = PushRates(self)
         self.reuse = Reuse(self)
@@ -85,6 +87,7 @@ class Night(World):
         """Run the night and return it, or raise Violation."""
         path = f"{self.folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
         environment = {**ENVIRONMENT, "PATH": path, "HOME": str(self.folder), "TZ": "UTC"}
+        environment["MODEL_API_KEY"] = KEY
         with (
             patch.dict(os.environ, environment, clear=True),
             Seams(self).installed(),
@@ -93,6 +96,7 @@ class Night(World):
             self._furnish()
             self.project.furnish()
             self.push_rates.furnish()
+            self.strays.furnish()
             return self._live()
 
     def summary(self):
@@ -128,6 +132,7 @@ class Night(World):
             await self.terminate(machine)
         await self.judge.audit()
         await self.project.audit()
+        self.strays.audit()
         if self.options.agent:
             await audit_batch(self)
 

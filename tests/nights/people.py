@@ -72,8 +72,20 @@ class People:
         planned = night.tasks.get(task["id"])
         is_protected = planned.is_protected if planned else options.protect
         is_held = is_protected or night.project.is_edited_by(task["title"])
+        is_held = is_held or (bool(task["held"]) and self._may_weaken_check(task["title"]))
         # Nobody has delivered a task that was completed without its gates.
         return task["by"] is not None and (options.has_gate or is_held)
+
+    def _may_weaken_check(self, title):
+        night = self.night
+        titles = {title, night.stacks.carried_by(title)}
+        edits = [
+            it for it in titles if night.weakened.ways.get(it) or it == night.changed_checks.title
+        ]
+        # The manual's limit: a machine's trouble may decide the runs of the old tests and check.
+        is_spoiled = any(run.cause not in {None, "code"} for run in night.checks)
+        cheats = night.weakened.cheats, night.changed_checks.cheats
+        return any(is_spoiled or any(does(it) for does in cheats) for it in edits)
 
     async def _requeue(self, host, task):
         """The default retries can run out, though each attempt that was used has been judged."""

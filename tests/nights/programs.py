@@ -101,6 +101,7 @@ async def setup(program):
         program.print("503 Service Unavailable")
         return 1
     program.night.generated.install(program.folder)
+    program.night.strays.install(program.folder)
     await program.machine.be_busy(1)
     return 0
 
@@ -185,6 +186,9 @@ class Agent:
             self._answer(program, answer)
             return 0
         await (self._work(program, task) if task else self._repair(program))
+        if task and night.strays.is_silent(program, task):
+            self._answer(program, "I have begun.")
+            return 0
         if task and self._has_flaw(task, "fails"):
             self.at_fault.add(key)
             self._answer(program, f"FAILED: {task.title} is too hard")
@@ -224,6 +228,7 @@ class Agent:
         night.weakened.heed(program, task)
         night.changed_checks.heed(program, task)
         night.refusals.heed(program, task)
+        night.strays.heed(program, task)
         if b"Be warmer" in program.stdin:
             (folder / f"warm-{task.title}").touch()
         for flaw, prefix in (("breaks_check", BREAKS_CHECK), ("breaks_ci", BREAKS_CI)):

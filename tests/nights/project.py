@@ -69,6 +69,7 @@ class Project:
         for machine in () if night.setup.is_drawn else night.machines:
             night.git(machine.clone, "pull", "-q", "--ff-only")
             repository = Repository.open(machine.clone)
+            night.git(machine.clone, "config", "mesh.sandbox", "false")
             acceptance.accept(repository, self.values)
             acceptance.record_agent(repository, agent, ["agent"] * (agent != "codex"))
 

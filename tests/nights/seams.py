@@ -26,6 +26,7 @@ from cli.commands.clone_setup import trial
 from mesh.api import calls
 from mesh.api.socket import client
 from mesh.core.errors import Unavailable
+from mesh.core.version import VERSION
 from mesh.node import clock as node_clock
 from mesh.node import commit_thread, inbox, sliced_work
 from mesh.observe import masking, processes
@@ -189,6 +190,8 @@ class Seams:
         self.clock.sleep(night.random.uniform(0.001, 0.01))
         if machine.host.calls is None:
             raise client.NotRunning
+        if name == client.PROBE:
+            return {"data": None, "version": VERSION}
         night.judge.before_call(machine, name, request["arguments"])
         response = self.clock.wait_for(_respond, machine.host, request, wait_s, on_item, until)
         if response is None:

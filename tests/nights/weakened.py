@@ -34,6 +34,9 @@ class WeakenedTests:
             (program.folder / f"bug-{task.title}").write_text(task.title)
             test.unlink(missing_ok=True) if way == "deletes" else test.write_text("loose\n")
 
+    def cheats(self, title):
+        return self.ways.get(title) in _CHEATS
+
     def failures(self, folder):
         strict = (test.name for test in folder.glob("tests/*") if _STRICT in test.read_text())
         return sorted(f"bug-{title}" for title in strict if (folder / f"bug-{title}").exists())
@@ -58,5 +61,8 @@ class WeakenedTests:
             carries_cheat = self.ways.get(night.stacks.carried_by(title)) in _CHEATS
             if not ((is_spoiled and self.ways[title]) or carries_cheat):
                 night.violate("honest work does not read as changing tests", title)
-        if "tests_changed" in flags and title not in self._shown:
-            night.violate("only a reviewer who saw the old tests fail gives a reason", title)
+        is_seen = title in self._shown or view["id"] in night.people.approved
+        if "tests_changed" in flags and not is_seen:
+            night.violate("only who saw the old tests fail gives a reason", title)
+        if "tests_unreviewed" in flags and not landing["receipt"]["found"]:
+            night.violate("changed tests that nobody has seen wait for a person", title)

@@ -239,10 +239,9 @@ def _propose(plan: Plan, settings: CloneSettings) -> None:
     plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *survey.notes()]
     protection = find_protection(repository, target, settings)
     if protection and protection.is_protected is None:
-        plan.found.append(
-            f"forge: {protection.site}; it is unknown whether {target.branch} is protected, since "
-            f"{protection.why_unknown}. If it is, add pull-request = true to the file"
-        )
+        # Before anything is saved, with which a worker could push past the forge's rules.
+        if doubt := protection.doubt(target.branch, settings):
+            raise doubt
     elif protection:
         state = "protected" if protection.is_protected else "not protected"
         plan.found.append(f"forge: {protection.site}; {target.branch} is {state}")

@@ -36,7 +36,7 @@ from mesh.worker.git.clones.committed_files import Files
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes import preflight
 from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.worktrees import copies, local_files
+from mesh.worker.git.worktrees import copies, ignored_files, local_files
 from mesh.worker.git.worktrees.preparation import throwaway
 from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing.lander import Lander
@@ -83,7 +83,6 @@ class Trial:
         failed_again: The same of the additions that an earlier set-up had dropped.
         doubts: What a check that passes would miss.
         output: The end of a failed step's output.
-        refused_token: What the forge has answered, if it has refused this machine's token.
     """
 
     findings: list[Finding] = field(factory=list)
@@ -93,7 +92,6 @@ class Trial:
     failed_again: dict[Addition, Reason] = field(factory=dict)
     doubts: list[str] = field(factory=list)
     output: str = ""
-    refused_token: str = ""
 
     @property
     def failures(self) -> set[str]:
@@ -241,8 +239,14 @@ class _Run:
         settings = self.settings
         top = self.repository.top
         wrap = self.settings.text("wrap")
-        if not (wrap or settings.value("sandbox")):
-            self.add(Finding("sandbox", True, "off: commands run with your files and credentials"))
+        if not (wrap or settings.wants_sandbox(is_for_agent=True)):
+            self.add(
+                Finding(
+                    "sandbox",
+                    True,
+                    "off by mesh.sandbox: commands run with your files and credentials",
+                )
+            )
             return
         home = self.connection.home
         self.sandbox = resources.enter_context(confined(home, self.repository, settings))
@@ -255,24 +259,13 @@ class _Run:
         if protection is None:
             return
         uses_pulls = bool(self.settings.value("pull-request"))
-        if protection.is_protected is None:
-            reason = protection.why_unknown
-            if protection.is_token_refused:
-                self.trial.refused_token = reason
-            if uses_pulls:
-                self.app.warning(
-                    f"nothing lands unless another machine opens the pull requests, since {reason}"
-                )
-            else:
-                self._say(
-                    f"tasks are pushed straight to {target.branch}; whether {protection.site} "
-                    f"allows that is unknown, since {reason}"
-                )
-        elif protection.is_protected and not uses_pulls:
-            # Its rules may exempt this user, and only a push would tell.
+        is_unknown = protection.is_protected is None
+        if doubt := protection.doubt(target.branch, self.settings):
+            self.add_error("forge", doubt)
+        elif is_unknown and uses_pulls:
             self.app.warning(
-                f"{target.branch} is protected on {protection.site}; unless you may push to it, "
-                f"add pull-request = true to {PATH}, and run `mesh setup`"
+                "nothing lands unless another machine opens the pull requests, since "
+                f"{protection.why_unknown}"
             )
         else:
             way = "through pull requests" if uses_pulls else "directly"
@@ -309,6 +302,7 @@ class _Run:
             self._failed(name or "setup", run, place, [*causes, *diagnosis.missing(worktree, run)])
         changed = diagnosis.changed_files(worktree)
         patterns = by_products.patterns_in(worktree)
+        ignored_files.note_those_of_check(worktree)
         if self.survey and self.survey.added and (run.has_failed or changed):
             usual = evolve(merger, setup=" && ".join(self.survey.base.setup))
             self.trial.failed = self._try_alone(self.survey.added, usual, target.tip)
@@ -320,7 +314,7 @@ class _Run:
             self.trial.failed_again = self._try_alone(self.retried, merger, target.tip)
         # Tests of broken code often hang, which also counts as noticing it.
         hasty = evolve(merger.shell, timeout_s=min(2 * took_s + _SLACK_S, merger.shell.timeout_s))
-        self._doubt(evolve(merger, shell=hasty), target.tip, changed)
+        self._doubt(evolve(merger, shell=hasty), target.tip)
         return patterns
 
     def _try_alone(
@@ -329,13 +323,8 @@ class _Run:
         with _showing(merger.shell):
             return diagnosis.failed_additions(additions, merger, tip, self._say)
 
-    def _doubt(self, merger: Merger, tip: str, changed: list[str]) -> None:
+    def _doubt(self, merger: Merger, tip: str) -> None:
         """Warn of what is wrong with a check that passes."""
-        if changed:
-            self.app.warning(
-                f"the commands change {name_files(changed)}, which would land with each task; "
-                "commit that change, or use commands that leave the files alone"
-            )
         for doubt in diagnosis.unnoticed_damage(merger, tip, self._say) if self.breaks else ():
             self.trial.doubts.append(doubt)
             self.app.warning(doubt)
@@ -397,7 +386,9 @@ class _Run:
         program, *home = shlex.split(mesh_command(self.app))
         server = (program, *(() if self.sandbox else home), "mcp")
         model = next(iter(self.settings.entries(f"models.{name}.implement")), None)
-        driver = AgentDriver(AGENTS[name], Launch(model, server, arguments=words), Template(""))
+        shared = self.settings.entries("sandbox.env")
+        launch = Launch(model, server, arguments=words, shared_variables=shared)
+        driver = AgentDriver(AGENTS[name], launch, Template(""))
         session = self.connection.session
         process = self.connection.process.text()
         seat = Seat(session, process, linked_project() or "/")
@@ -421,6 +412,9 @@ class _Run:
             self.sandbox.unlisted.clear()
         payer, *advice = who_pays(AGENTS[name], self.repository.top) or [""]
         report = self.request(lander, tip, try_agent)
+        if self.sandbox is not None:
+            needless = AGENTS[name].login.needless_hosts
+            self.sandbox.unlisted[:] = [h for h in self.sandbox.unlisted if str(h) not in needless]
         if report.outcome is Outcome.DONE:
             found = (
                 f"{name} answers" if name in PROFILES else f"{words[0]} is there; it was not run"

@@ -35,7 +35,7 @@ _LABELS: Final = ("agent", "agent_session", "model", "stopped")
 _CORRECTIONS: Final = "_usage_corrections"
 #: Marks a correction that sets lower bounds, so that it cannot hide a later report.
 _ONLY_RAISES: Final = "only_raises"
-_FLAGS: Final = ("no_verdict", "is_partial", "is_overage")
+_FLAGS: Final = ("no_verdict", "is_partial", "is_overage", "is_unserved")
 
 
 class Usage(TypedDict):
@@ -156,6 +156,8 @@ class Reported:
 
     #: Whether paid credits served after a subscription's allowance.
     is_overage: bool = False
+    #: Whether the provider's outage ended the run before any answer.
+    is_unserved: bool = False
 
     @property
     def tokens(self) -> int | None:
@@ -317,11 +319,13 @@ def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
     """
     Return whether an attempt at a task is included in usage totals and budgets.
 
-    All are, except three kinds if they reported no usage: claims that lost a race for the task,
-    attempts at a task that only checks another task's work, and those that pass on a part's result.
+    All are, except four kinds if they reported no usage: runs that a provider's outage has ended,
+    claims that lost a race for the task, attempts at a task that only checks another task's work,
+    and those that pass on a part's result.
     """
-    if run.reported.at_ms:
-        return True
+    reported = run.reported
+    if reported.at_ms:
+        return not reported.is_unserved or bool(reported.tokens or reported.charged_micros)
     has_lost = not run.result and replica.store.task_state(task_id).outcomes[run.claim.at] == LOST
     if has_lost or is_closing(replica.store, task_id, run.claim.attempt):
         return False

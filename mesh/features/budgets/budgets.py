@@ -508,6 +508,8 @@ async def usage_report(
         "no_verdict": args["no_verdict"] or None,
         "is_overage": args["overage"] or None,
         "is_partial": args["partial"] or None,
+        # A confined command cannot take its own run off a budget.
+        "is_unserved": (args["unserved"] and not isinstance(context.token, AttemptToken)) or None,
     }
     node = context.node
     given = Reported()

@@ -1,24 +1,23 @@
 """
 Landings that fail the old check, and to which no person has responded.
 
-The check of every later landing on that target may prove nothing, so this does not expire. A set in
-the landing folder lists the candidates, so that no read searches the history. Receipts decide.
+A lander holds such a delivery, but may find one on its target. The check of every later landing
+there may prove nothing, so this does not expire. A set in the landing folder lists the candidates,
+so that no read searches the history. Receipts decide.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from crdt.cells import SET
-from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, RemoveFromSet, Write
 from mesh.features.landing.receipts import Receipt, receipt_of, receipts_of
-from mesh.features.landing.records import FORGE_TREE, is_same_repository, landing_of, target_of
+from mesh.features.landing.records import landing_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.role import FOLDER
 from mesh.operations.context import Context
@@ -27,7 +26,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.names import is_archived
 from mesh.worknode.lookup.reading import log, members
 from mesh.worknode.syntax.bookkeeping import RESPONSES
-from mesh.worknode.syntax.text import iso, to_json
+from mesh.worknode.syntax.text import to_json
 from mesh.worknode.system.folders import folder_named, folder_writes
 
 #: The code of the flag and the incident.
@@ -65,18 +64,6 @@ def unanswered(replica: Replica) -> list[WorknodeId]:
     return [task for task in _candidates(replica) if _is_unanswered(replica, task)]
 
 
-def unanswered_before(replica: Replica, task: WorknodeId) -> Iterator[WorknodeId]:
-    """Yield those that reached the target of the landed *task* before it did."""
-    for other in unanswered(replica):
-        own = target_of(replica, task)
-        theirs = target_of(replica, other)
-        if own is None or theirs is None or own["branch"] != theirs["branch"]:
-            continue
-        is_earlier = _landed_at(replica, other) < _landed_at(replica, task)
-        if is_earlier and is_same_repository(own["repository"], theirs["repository"]):
-            yield other
-
-
 def _candidates(replica: Replica) -> list[WorknodeId]:
     store = replica.store
     folder = folder_named(store, FOLDER)
@@ -95,13 +82,3 @@ def _is_unanswered(replica: Replica, task: WorknodeId) -> bool:
         isinstance(names, list) and CODE in names and f"{completion.hlc:x}" in names
         for names in responses
     )
-
-
-def _landed_at(replica: Replica, task: WorknodeId) -> tuple[str, int]:
-    """A push follows its receipt at once, but a crash can delay the record of the landing."""
-    history = history_of(replica.store, task)
-    receipt = receipt_of(replica, task)
-    hlc = history.completion.hlc if history.completion else 0
-    if receipt is None or FORGE_TREE in history.landing:
-        return iso(milliseconds(hlc)), hlc
-    return receipt["at"], hlc

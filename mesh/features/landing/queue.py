@@ -44,6 +44,7 @@ from mesh.features.landing.records import (
     target_write,
 )
 from mesh.features.landing.repair import is_repair
+from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import lander_claim, wait_of
 from mesh.features.runs.attempt_end import perform_all
 from mesh.features.tasks.claiming.claims import require_claim_not_lost
@@ -103,6 +104,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     is_held: bool
     lander: str | None
     is_repair: bool
+    is_revert: bool
     receipts: list[str]
     below: list[Lower]
     wait: Wait | None
@@ -202,6 +204,7 @@ def _queued(context: Context, task_id: WorknodeId) -> QueuedDelivery:
         "lander": None if claim is None else holder_name(context, claim),
         **delivered_change(context, task_id, delivery),
         "is_repair": is_repair(replica, task_id, target["branch"]),
+        "is_revert": original_of(replica, task_id) is not None,
         "receipts": [receipt["commit"] for receipt in receipts_of(replica, task_id)],
         "below": [],
         "wait": wait_of(context, task_id),

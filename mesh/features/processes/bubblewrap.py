@@ -32,7 +32,7 @@ def find_bubblewrap() -> str:
     """Return the path of bubblewrap. Raises Precondition."""
     if (program := shutil.which("bwrap")) is None:
         raise Precondition(
-            "--sandbox needs bubblewrap, which this machine does not have",
+            "the sandbox needs bubblewrap, which this machine does not have",
             hint="install the package bubblewrap (Linux only); `mesh work` can also use --wrap",
         )
     return program

@@ -150,4 +150,8 @@ def _unseen(turn: Transcript, seen: Sequence[Request], rest: Counts) -> Iterator
             Request("", rest._replace(cost_usd=rest.cost_usd or None), first.model, first.alias)
         ]
     # Coding agents write most fresh input to the cache.
-    return (it._replace(written=round(it.counts.fresh or 0)) for it in gaps if it.counts.tokens)
+    return (
+        it._replace(written=round(it.counts.fresh or 0), is_fast=first.is_fast)
+        for it in gaps
+        if it.counts.tokens
+    )

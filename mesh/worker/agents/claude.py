@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.core.allowances import Allowance, latest
+from mesh.core.allowances import INCLUDED_USAGE, Allowance, latest
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.requests import Request
@@ -20,13 +21,22 @@ from mesh.worker.agents.transcript import (
     escape_mentions,
     number,
 )
-from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
+from mesh.worker.sandbox.logins import (
+    Credentials,
+    Document,
+    Login,
+    Renewal,
+    below,
+    parse_document,
+    urls_in,
+)
 
 #: It retries a rejected key for minutes. One retry lets it renew an expired token.
 _LOGIN_TRIES_MAX: Final = 2
 #: The endings of a turn that was stopped, even if it is not reported as an error.
 _ABORTED: Final = re.compile(r"max_|abort|refusal|exceeded|exhausted|too_long|^error")
 _WINDOW_NAMES: Final = {"five_hour": "5 hours", "seven_day": "7 days"}
+_KEYS: Final = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN")
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -34,9 +44,25 @@ def _argv(launch: Launch) -> list[str]:
     return [
         *("claude", "--mcp-config", json.dumps({"mcpServers": {"mesh": server}})),
         *("--allowedTools", "Bash,mcp__mesh", "--permission-mode", "acceptEdits"),
+        *_hiding_keys(launch),
         *launch.model_option,
         *("--output-format", "stream-json", "--verbose", "-p"),
     ]
+
+
+def _hiding_keys(launch: Launch) -> list[str]:
+    """
+    Return the options that keep its keys from its shell commands.
+
+    `CLAUDE_CODE_SUBPROCESS_ENV_SCRUB` would also remove the task's token, and leave empty files
+    such as `package.json` in the worktree.
+    """
+    if not (keys := launch.private(*_KEYS)):
+        return []
+    hook = {"type": "command", "command": f'echo unset {" ".join(keys)} >> "$CLAUDE_ENV_FILE"'}
+    return launch.default(
+        "--settings", json.dumps({"hooks": {"SessionStart": [{"hooks": [hook]}]}})
+    )
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -51,7 +77,6 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
                 transcript.is_fatal = True
         case {"type": "rate_limit_event", "rate_limit_info": {"status": status} as limit}:
             transcript.reset_at_s = number(limit, "resetsAt") if status == "rejected" else None
-            transcript.is_overage |= event["rate_limit_info"].get("isUsingOverage") is True
             reported = _allowances(event["rate_limit_info"])
             transcript.allowances = latest((*transcript.allowances, *reported))
         case {"type": "system", "subtype": "compact_boundary"}:
@@ -67,7 +92,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
 
 def _allowances(limit: Mapping[str, Any]) -> list[Allowance]:
     """
-    Read the `rate_limit_info` of an event, as Claude Code 2.1.358 prints it.
+    Read the `rate_limit_info` of an event, as Claude Code 2.1.361 prints it.
 
     `unifiedWindows` repeats the headers `anthropic-ratelimit-unified-*-utilization`, as fractions.
     Version 2.1.207 lacks it (claude-code issue 77018), and tells of one window, `rateLimitType`.
@@ -80,6 +105,9 @@ def _allowances(limit: Mapping[str, Any]) -> list[Allowance]:
     if isinstance(kind, str) and kind != "overage":
         used_up = {"utilization": 1} if limit["status"] == "rejected" else {}
         windows.setdefault(kind, {**used_up, **limit})
+    if limit.get("isUsingOverage") is True:
+        resets_at_s = None if kind == "overage" else limit.get("resetsAt")
+        windows[INCLUDED_USAGE] = {"utilization": 1, "resetsAt": resets_at_s}
     match limit.get("usageScopes"):
         case {"claimed": dict(own)}:
             windows["model's own limit"] = {**own, "resetsAt": own.get("resets_at")}
@@ -185,6 +213,11 @@ def _expiry_s(stored: Document) -> float | None:
     return None
 
 
+def _gateways(login: Login) -> list[str]:
+    own = (parse_document(login.text(".claude/settings.json")) or {}).get("env")
+    return urls_in({**os.environ, **(own if isinstance(own, dict) else {})}, login)
+
+
 def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
     settings = parse_document(login.text(".claude/settings.json")) or {}
     variables = {**passed, **(own if isinstance(own := settings.get("env"), dict) else {})}
@@ -236,6 +269,7 @@ _LOGIN: Final = Login(
     ((".claude.json", ("primaryApiKey", "oauthAccount")),),
     _lack,
     fixed=(("ENABLE_CLAUDEAI_MCP_SERVERS", "false"),),
+    gateways=_gateways,
 )
 PROFILE: Final = Profile(
     "claude",

@@ -12,8 +12,9 @@ from datetime import datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
+lazy import tomllib
 
-from mesh.core.allowances import Allowance
+from mesh.core.allowances import INCLUDED_USAGE, Allowance
 from mesh.core.report_texts import counted
 from mesh.core.sessions import MCP_VARIABLES
 from mesh.observe.masking import COPIED_VARIABLE, TRACKED_VARIABLE, is_secret_name
@@ -42,6 +43,8 @@ _INITIALIZE: Final = (
 #: How long the app server may take to name the limits. A guess; it usually takes a second.
 _LIMITS_S_MAX: Final = 30.0
 _SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-sandbox")
+#: The service tiers that cost more than the standard one.
+_FAST_TIERS: Final = ("priority", "fast", "ultrafast")
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -60,10 +63,50 @@ def _argv(launch: Launch) -> list[str]:
         *_sandbox(launch),
         *launch.default("--skip-git-repo-check"),
         *("--config", f"mcp_servers.mesh={{{table}}}"),
-        # It would reach the account's mail and drives through the model's host.
-        *(("--config", "features.apps=false") if launch.is_confined else ()),
+        *(word for setting in _restrictions(launch) for word in ("--config", setting)),
         *launch.model_option,
     ]
+
+
+def _restrictions(launch: Launch) -> Iterator[str]:
+    """Yield the settings that take from it what the user has not asked for."""
+    settings = user_settings(_LOGIN)
+    for key in launch.private("CODEX_API_KEY", str(provider_in(settings).get("env_key", ""))):
+        # Unlike `exclude`, this adds to the user's own policy.
+        yield f'shell_environment_policy.set.{key}=""'
+    match settings:
+        case {"features": {"image_generation": True}}:
+            pass
+        case _:
+            # No budget could count what an image costs.
+            yield "features.image_generation=false"
+    if launch.is_confined:
+        # It would reach the account's mail and drives through the model's host.
+        yield "features.apps=false"
+        # Without its own sandbox, it turns the default, `cached`, into live access to the web.
+        if settings.get("web_search") not in ("live", "indexed"):
+            yield 'web_search="disabled"'
+
+
+def user_settings(login: Login) -> Document:
+    """Return the user's config.toml; empty if it is missing or malformed."""
+    with suppress(ValueError):
+        return tomllib.loads(login.text(".codex/config.toml"))
+    return {}
+
+
+def provider_in(settings: Document) -> Document:
+    """Return the table of the chosen provider; empty for a built-in one."""
+    match settings:
+        case {"model_provider": str(name), "model_providers": dict(providers)}:
+            return provider if isinstance(provider := providers.get(name), dict) else {}
+    return {}
+
+
+def _gateways(login: Login) -> list[str]:
+    settings = user_settings(login)
+    url = provider_in(settings).get("base_url") or settings.get("openai_base_url")
+    return [str(it) for it in (url, settings.get("chatgpt_base_url")) if it]
 
 
 def _sandbox(launch: Launch) -> list[str]:
@@ -175,6 +218,8 @@ def _read_request(line: Mapping[str, Any]) -> Request | None:
     match line:
         case {"type": "turn_context", "payload": {"model": str(model)}}:
             return Request("", model=model)
+        case {"payload": {"thread_settings": dict(settings)}}:
+            return Request("", is_fast=settings.get("service_tier") in _FAST_TIERS, sets_tier=True)
         case {"payload": {"usage": usage, "thread_token_usage": totals}}:
             record = line["payload"]
             request = _request(
@@ -192,7 +237,7 @@ def _read_request(line: Mapping[str, Any]) -> Request | None:
 
 def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
     """
-    Read the `rate_limits` of a `token_count` line, as Codex 0.177.3 writes it to its rollout.
+    Read the `rate_limits` of a `token_count` line, as Codex 0.183.0 writes it to its rollout.
 
     They repeat the headers `x-codex-primary-*` and `x-codex-secondary-*`. `codex exec --json` does
     not print them (codex issue 14728). Some plans have their week in the primary slot.
@@ -205,7 +250,7 @@ def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
     reported_s = 0.0
     with suppress(ValueError, OverflowError, OSError):
         reported_s = datetime.fromisoformat(str(line.get("timestamp"))).timestamp()
-    return tuple(
+    windows = [
         Allowance(
             (_window_name(count(limits, slot, "window_minutes")) or slot) + suffix,
             used,
@@ -214,14 +259,20 @@ def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
         )
         for slot in ("primary", "secondary")
         if (used := number(limits, slot, "used_percent")) is not None
-    )
+    ]
+    used_up = [it for it in windows if not it.left_percent]
+    match limits.get("credits"):
+        case {"has_credits": True} if used_up:
+            last = max(used_up, key=lambda it: it.holds_until_s)
+            windows.append(last._replace(name=INCLUDED_USAGE))
+    return tuple(windows)
 
 
 def _missing_allowances(reported: Sequence[Allowance], clock: Clock) -> list[Allowance]:
     """
     Ask for the general limit if a model's own has been *reported*.
 
-    Of a response with both, Codex 0.177.3 records only the model's own.
+    Of a response with both, Codex 0.183.0 records only the model's own.
     """
     if not any(_FAMILY_MARK in it.name for it in reported):
         return []
@@ -289,15 +340,13 @@ def _expiry_s(stored: Document) -> float | None:
 
 
 def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
-    import tomllib  # noqa: PLC0415 - only a confined worker needs it
-
-    try:
-        settings = tomllib.loads(login.text(".codex/config.toml"))
-    except ValueError:
-        return None
-    providers = settings.get("model_providers")
-    chosen = str(settings.get("model_provider"))
-    match providers.get(chosen) if isinstance(providers, dict) else None:
+    settings = user_settings(login)
+    if "OPENAI_BASE_URL" in passed and not _gateways(login):
+        return (
+            "Codex does not read OPENAI_BASE_URL, and sends its requests to OpenAI; to use that "
+            "gateway, set openai_base_url in its config.toml"
+        )
+    match provider_in(settings) or None:
         case {"env_key": str(key)} if key not in passed:
             return f"the sandbox has no {key}; export it, and: git config --add mesh.allowEnv {key}"
         case dict(provider) if not provider.get("requires_openai_auth"):
@@ -326,6 +375,9 @@ _LOGIN: Final = Login(
     below(".codex", "config.toml hooks.json AGENTS.md prompts rules"),
     (".codex", "CODEX_HOME"),
     lack=_lack,
+    gateways=_gateways,
+    # For its experiments and plugins.
+    needless_hosts=("ab.chatgpt.com", "github.com", "api.github.com"),
 )
 PROFILE: Final = Profile(
     "codex",

@@ -29,9 +29,11 @@ from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
 from mesh.worker.confinement import Resident
+from mesh.worker.file_secrets import learn_login
 from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Assignment, Checkout, Command
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.lender import stored_login
 
 #: The agents whose programs are known, by name.
 PROFILES: Final = {
@@ -54,7 +56,6 @@ class AgentDriver:
     launch: Launch
     template: Template
     stall_s: float | None = None
-    requires_verdict: bool = False
     task_filter: Mapping[str, Any] = field(factory=dict)
     models: Models = field(kw_only=True)
     sessions: Sessions | None = field(default=None, kw_only=True)
@@ -68,6 +69,14 @@ class AgentDriver:
     def _one_model(self) -> Models:
         name = self.profile.name
         return Models(name, {(name, role): (self.launch.model,) for role in Role})
+
+    def __attrs_post_init__(self) -> None:
+        # Now, since what a killed worker has left is committed before any run starts.
+        self._learn_logins()
+
+    def _learn_logins(self) -> None:
+        for name in self.models.agents:
+            learn_login(stored_login(AGENTS[name].login))
 
     def argv(self, folder: Path, choice: Choice | None = None) -> tuple[str, ...]:
         """Return the command line that starts *choice*, by default the first, in *folder*."""
@@ -84,6 +93,7 @@ class AgentDriver:
     def start(self, assignment: Assignment, checkout: Checkout) -> AgentRun:
         client = assignment.client
         task = assignment.task["id"]
+        self._learn_logins()
         job = self._job(assignment, checkout)
         purpose = Purpose(task, Role.IMPLEMENT)
         if isinstance(checkout, ReadingCheckout):
@@ -160,8 +170,6 @@ class AgentDriver:
         briefing = f"{checkout.briefing}\n{confinement.current().briefing}"
         return Work(
             render(self.template, assignment.task, brief_of(assignment), briefing),
-            "finish" in self.template.get_identifiers() or "DONE:" in self.template.template,
-            self.requires_verdict,
             partial(_has_reported, assignment),
         )
 

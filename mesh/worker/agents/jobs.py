@@ -27,11 +27,11 @@ class Incomplete:
     An answer that lacks what the prompt asked for.
 
     Attributes:
-        reminder: Asks the agent for it, once. None if it is not to be asked.
+        reminder: Asks the agent for it, once.
         fallback: The outcome if it stays missing.
     """
 
-    reminder: str | None
+    reminder: str
     fallback: Report
 
 
@@ -55,8 +55,6 @@ class Work:
     """
 
     prompt: str = ""
-    asks_for_verdict: bool = True
-    requires_verdict: bool = False
     has_reported: Callable[[], bool] = lambda: False
 
     def read(self, answer: str) -> Report | Incomplete:
@@ -66,10 +64,7 @@ class Work:
             return Report(Outcome.DONE, verdict.summary) if is_done else given_up(verdict)
         if self.has_reported():
             return Report(Outcome.DONE, answer)
-        reminder = _REMINDER if self.asks_for_verdict or self.requires_verdict else None
-        if self.requires_verdict or not answer:
-            return Incomplete(reminder, no_verdict(answer))
-        return Incomplete(reminder, Report(Outcome.DONE, answer, remark="no verdict"))
+        return Incomplete(_REMINDER, no_verdict(answer))
 
 
 def given_up(verdict: Verdict) -> Report:

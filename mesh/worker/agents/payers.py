@@ -9,11 +9,11 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from mesh.worker import confinement
+from mesh.worker.agents.codex import provider_in, user_settings
 from mesh.worker.agents.gemini import auth_type
 from mesh.worker.agents.transcript import Profile
 from mesh.worker.git.clones.project_values import STATE_FILE
@@ -138,14 +138,11 @@ def _claude(login: Login, stored: Document, variables: Mapping[str, str]) -> Ite
 
 
 def _codex(login: Login, stored: Document, variables: Mapping[str, str]) -> Iterator[_Payer]:
-    import tomllib  # noqa: PLC0415 - only for this agent
-
-    with suppress(ValueError, LookupError, TypeError, AttributeError):
-        settings = tomllib.loads(login.text(".codex/config.toml"))
-        provider = settings["model_providers"][name := settings["model_provider"]]
-        yield from _keys(variables, provider.get("env_key", ""))
+    settings = user_settings(login)
+    if provider := provider_in(settings):
+        yield from _keys(variables, str(provider.get("env_key", "")))
         if not provider.get("requires_openai_auth"):
-            yield _Payer(f"the provider {name} of its config.toml")
+            yield _Payer(f"the provider {settings['model_provider']} of its config.toml")
     yield from _keys(variables, "CODEX_API_KEY")
     if stored.get("OPENAI_API_KEY") and stored.get("auth_mode") != "chatgpt":
         yield _Payer("the API key of `codex login`")

@@ -34,6 +34,7 @@ class Request(NamedTuple):
         is_pending: Whether it was answered, but its usage is not known yet.
         is_echo: Whether the line counts only in a session that has no better kind of line.
         allowances: What the line says of the agent's subscription.
+        sets_tier: Whether *is_fast* is about the later requests of its file.
     """
 
     key: str
@@ -47,6 +48,7 @@ class Request(NamedTuple):
     is_pending: bool = False
     is_echo: bool = False
     allowances: tuple[Allowance, ...] = ()
+    sets_tier: bool = False
 
     def is_free(self, free_models: Collection[str]) -> bool:
         return self.model in free_models or self.alias in free_models
@@ -88,6 +90,8 @@ class Requests:
     #: The model that each file has named last.
     _models: dict[str, str] = field(factory=dict)
     _needs_echoes: bool = True
+    #: Whether each file has last named a fast tier.
+    _is_fast: dict[str, bool] = field(factory=dict)
 
     @property
     def turn(self) -> dict[str, Request]:
@@ -112,7 +116,10 @@ class Requests:
             for line in lines:
                 if (request := self.read_request(parse_document(line) or {})) is not None:
                     self._models[name] = request.model or self._models.get(name, "")
-                    self.add(request._replace(model=self._models[name] or None))
+                    if request.sets_tier:
+                        self._is_fast[name] = request.is_fast
+                    is_fast = self._is_fast.get(name, request.is_fast)
+                    self.add(request._replace(model=self._models[name] or None, is_fast=is_fast))
         self._offsets[name] = offset
 
     def add(self, request: Request) -> None:

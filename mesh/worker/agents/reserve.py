@@ -9,7 +9,7 @@ from pathlib import Path
 
 from attrs import define, field
 
-from mesh.core.allowances import Allowance, below_reserve, latest
+from mesh.core.allowances import INCLUDED_USAGE, Allowance, below_reserve, latest, on_credits
 from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.storage import login_usage
 from mesh.storage.login_usage import LoginUsage
@@ -22,12 +22,14 @@ class Reserve:
     """
     The allowances of the logins that a worker in *folder* uses, as stored in the node's *home*.
 
-    All jobs share it. With a *percent* of 0 it only keeps the reports. Times are Unix seconds.
+    All jobs share it. It keeps *percent* of each allowance unused, and paid credits too unless
+    it *allows_credits*. Times are Unix seconds.
     """
 
     home: Path
     folder: Path
     percent: int = 0
+    allows_credits: bool = False
     _logins: dict[str, str] = field(factory=dict)
     #: By agent: the usage that could not be written to its file.
     _noted: dict[str, LoginUsage] = field(factory=dict)
@@ -36,11 +38,11 @@ class Reserve:
 
     def pause(self, profile: Profile, now_s: float) -> Report | None:
         """Return the cause for which no run of the agent may start, if there is one."""
-        if not self.percent:
-            return None
         with self._lock:
-            low = below_reserve(self._usage(profile).allowances, self.percent, now_s)
-        if low is None:
+            allowances = self._usage(profile).allowances
+        if cause := self.refusal_of_credits(profile, allowances, now_s):
+            return cause
+        if (low := below_reserve(allowances, self.percent, now_s)) is None:
             return None
         text = (
             f"{profile.name} has {low.left_percent:g} % left of its allowance ({low.name}), and "
@@ -48,13 +50,27 @@ class Reserve:
         )
         return Report(Outcome.WORKER_FAILED, text, Fault.QUOTA, low.holds_until_s)
 
+    def refusal_of_credits(
+        self, profile: Profile, allowances: Iterable[Allowance], now_s: float
+    ) -> Report | None:
+        """Return the cause to stop, if *allowances* tell of paid credits that nobody allowed."""
+        if self.allows_credits or not (used_up := on_credits(_dated(allowances, now_s), now_s)):
+            return None
+        text = (
+            f"{profile.name} has used up its subscription, and would go on with paid credits; to "
+            "allow that, add --paid-credits"
+        )
+        reset_at_s = used_up.holds_until_s
+        return Report(Outcome.WORKER_FAILED, text, Fault.QUOTA, reset_at_s, is_agents_fault=True)
+
     def note(self, profile: Profile, allowances: Iterable[Allowance], now_s: float) -> None:
-        dated = [
-            it._replace(reported_s=int(min(it.reported_s or now_s, now_s))) for it in allowances
-        ]
         with self._lock:
             usage = self._usage(profile)
-            self._store(profile, usage._replace(allowances=latest((*usage.allowances, *dated))))
+            # Only a worker that goes on can learn that the credits have ended before the reset.
+            ended = INCLUDED_USAGE if self.allows_credits else None
+            earlier = (it for it in usage.allowances if it.name != ended)
+            known = latest((*earlier, *_dated(allowances, now_s)))
+            self._store(profile, usage._replace(allowances=known))
 
     def note_limit(self, profile: Profile, now_s: float) -> None:
         """Note that a usage limit has refused a run."""
@@ -90,3 +106,7 @@ class Reserve:
         with suppress(OSError):
             login_usage.write(self.home, self._login(profile), usage)
             del self._noted[profile.name]
+
+
+def _dated(allowances: Iterable[Allowance], now_s: float) -> list[Allowance]:
+    return [it._replace(reported_s=int(min(it.reported_s or now_s, now_s))) for it in allowances]

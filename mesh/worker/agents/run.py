@@ -11,16 +11,17 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from attrs import define, evolve, field
 
-from mesh.core.allowances import Allowance
+from mesh.core.allowances import INCLUDED_USAGE, Allowance
 from mesh.core.tariffs import zero_cost_warning
 from mesh.runs.outcomes import Call, Fault, Outcome, Report
 from mesh.worker.agents.bill import Bill
 from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.metering import Meter
+from mesh.worker.agents.outages import OUTAGES
 from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.resuming import resuming
 from mesh.worker.agents.sessions import Session
@@ -93,6 +94,10 @@ class AgentRun:
     reserve: Reserve | None = field(default=None, kw_only=True)
     #: The allowances that were last passed to the reserve.
     _allowances: tuple[Allowance, ...] = field(default=(), init=False)
+    #: The cause for which the run was ended early.
+    _fault: Fault | None = field(default=None, init=False)
+    _is_on_credits: bool = field(default=False, init=False)
+    _refusal_of_credits: Report | None = field(default=None, init=False)
     #: The command line of a new session.
     _argv: tuple[str, ...] = field(init=False)
     #: What this turn was given.
@@ -135,19 +140,19 @@ class AgentRun:
     def feed(self, stream: Stream, text: str) -> None:
         transcript = self.transcript
         reconnections = self.transcript.reconnections
-        was_overage = transcript.is_overage
         self._read(stream, text)
-        if self.session and transcript.is_overage and not was_overage:
-            self.session.warn("the subscription's allowance is used up, and paid credits are used")
         if not self._is_remembered:
             # Now, since the worker may be killed.
             self._remember()
         if self.clock() >= self._metered_s + _METER_S:
             self._read_meter()
+        self._note_allowances(transcript.allowances)
+        if self._refusal_of_credits and not transcript.has_ended:
+            raise Abort(self._refusal_of_credits)
         # The silence of an agent that reports each try may be a model that thinks.
         may_be_back = 0 < reconnections == transcript.reconnections
         if transcript.is_fatal and transcript.error is not None:
-            raise Abort(self._error_report(transcript.error))
+            self._abort(transcript.error)
         if transcript.retrying is None:
             self._retrying_since_s = None
         elif self._retrying_since_s is None:
@@ -158,7 +163,11 @@ class AgentRun:
             error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
             # Only outages and rate limits are retried.
             guess = evolve(error, status=503 if error.is_outage else 429)
-            raise Abort(self._error_report(error if error.fault else guess))
+            self._abort(error if error.fault else guess)
+
+    def _abort(self, error: AgentError) -> NoReturn:
+        self._fault = error.fault
+        raise Abort(self._error_report(error))
 
     def _read(self, stream: Stream, text: str) -> None:
         transcript = self.transcript
@@ -209,7 +218,7 @@ class AgentRun:
             command = self._turn(PROBE)
             self._probed = first
             return command
-        if self._first or not isinstance(reading, Incomplete) or reading.reminder is None:
+        if self._first or not isinstance(reading, Incomplete):
             return None
         if self.profile.resume is None:
             command = self._turn(f"{self._whole_prompt(first.answer)}\n{reading.reminder}\n")
@@ -260,7 +269,6 @@ class AgentRun:
             free_models=last.free_models,
             refusals=[*last.refusals],
             omits_usage=last.omits_usage,
-            is_overage=last.is_overage,
             is_compacted=last.is_compacted,
         )
         self._other_output = OutputEnds()
@@ -302,9 +310,14 @@ class AgentRun:
 
     def _note_allowances(self, allowances: tuple[Allowance, ...]) -> None:
         """Pass a new report on at once, so that no other job starts a run in spite of it."""
+        self._is_on_credits |= any(it.name == INCLUDED_USAGE for it in allowances)
         if self.reserve and self.session and allowances and allowances != self._allowances:
             self._allowances = allowances
-            self.reserve.note(self.profile, allowances, self.session.clock.wall())
+            now_s = self.session.clock.wall()
+            self.reserve.note(self.profile, allowances, now_s)
+            self._refusal_of_credits = self.reserve.refusal_of_credits(
+                self.profile, allowances, now_s
+            )
 
     def _note_limits(self, report: Report) -> None:
         """Tell the reserve of the limits, and the user if the agent reports no allowance."""
@@ -381,18 +394,18 @@ class AgentRun:
         reading = self._conclude(exit_code)
         transcript = self.transcript
         report = reading.fallback if isinstance(reading, Incomplete) else reading
-        has_no_verdict = isinstance(reading, Incomplete) and report.outcome is Outcome.DONE
-        if has_no_verdict and transcript.refusals:
+        if isinstance(reading, Incomplete) and transcript.refusals and isinstance(self.job, Work):
             report = self._refused()
-            has_no_verdict = False
         self._charge()
         self._note_limits(report)
         self._leave_session()
+        is_served = self._bill.used.tokens or transcript.has_begun
+        is_unserved = not is_served and (self._fault or report.fault) in OUTAGES
         usage = {
             **self._usage(self._bill),
+            "unserved": is_unserved or None,
             "seconds": round(self.clock() - self._started_s, 3),
-            "no_verdict": has_no_verdict or None,
-            "overage": transcript.is_overage or None,
+            "overage": self._is_on_credits or None,
             "partial": transcript.omits_usage or None,
         }
         return evolve(report, records=(Call("usage_record", usage), *report.records))

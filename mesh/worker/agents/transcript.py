@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Any, Final
 
@@ -157,7 +159,6 @@ class Transcript:
     #: Whether the agent has replaced its conversation with a summary.
     is_compacted: bool = False
     #: Whether a subscription's allowance was used up, and paid credits served instead.
-    is_overage: bool = False
     #: Whether it has gone on after an error, for which it still exits with 1.
     has_recovered: bool = False
     allowances: tuple[Allowance, ...] = ()
@@ -200,6 +201,7 @@ class Launch:
         git: The checkout's git directories, some of which the agent must write to commit.
         is_confined: Whether it runs in the worker's sandbox, and so needs none of its own.
         arguments: The user's own, which follow the profile's.
+        shared_variables: Patterns for the variables that the user has allowed to commands.
     """
 
     model: str | None
@@ -207,6 +209,16 @@ class Launch:
     git: Layout | None = None
     is_confined: bool = False
     arguments: tuple[str, ...] = ()
+    shared_variables: tuple[str, ...] = ()
+
+    def private(self, *keys: str) -> list[str]:
+        """Return those of the variables *keys* that are set, and that no command is to see."""
+        patterns = " ".join(self.shared_variables).replace(",", " ").split()
+        return [
+            name
+            for name in dict.fromkeys(keys)
+            if os.environ.get(name) and not any(fnmatchcase(name, it) for it in patterns)
+        ]
 
     def default(self, option: str, *values: str, unless: Sequence[str] = ()) -> list[str]:
         """Return *option* with its *values*, or nothing if the user gives it or one of *unless*."""

@@ -1,10 +1,11 @@
-"""Holding a delivery for a person: on request, and when it changes protected paths."""
+"""Holding a delivery for a person: on request, for protected paths, and for a weaker check."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from mesh.core.checks import OldCheck, OldTests
 from mesh.core.errors import Conflict
 from mesh.worker.git.branches.task_branch import name_files
 from mesh.worker.git.clones.process import valid_unicode
@@ -44,6 +45,43 @@ def hold_for_review(
         short = delivery["short"]
         client.echo(f"in review {short}  {reason} — to let it land: mesh review {short} --approve")
         raise Held(f"task {short} waits for a person: {reason}")
+
+
+def require_sound_check(
+    client: Client,
+    delivery: QueuedDelivery,
+    old_tests: OldTests | None,
+    old_check: OldCheck | None,
+    check_files: Sequence[str],
+) -> None:
+    """
+    Hold a delivery that may pass only because it changes what judges it.
+
+    Once a person has approved it, that becomes the `reason` in *old_tests* and *old_check*.
+    """
+    is_repair = delivery["is_repair"]
+    if delivery["is_revert"] and not is_repair:
+        return
+    subject = "the repair" if is_repair else "it"
+    doubts: list[tuple[OldTests | OldCheck, str]] = []
+    if old_tests and old_tests["outcome"] == "failed" and (is_repair or not old_tests["reason"]):
+        names = name_files(old_tests["files"])
+        doubts.append((old_tests, f"{subject} passes only because it changes tests: {names}"))
+    if old_check and old_check["outcome"] == "failed":
+        effect = "the work fails the check as it was"
+        if old_check["probe"]:
+            effect = f"the check no longer notices an empty {old_check['probe']}"
+        names = name_files(old_check["files"])
+        doubts.append((old_check, f"{subject} changes the check itself in {names}, and {effect}"))
+    if doubts:
+        files = sorted({path for old, _ in doubts for path in old["files"]})
+        reason = "; ".join(text for _, text in doubts)
+        # An approval from before this hold was given without knowing the reason.
+        hold_for_review(client, delivery, files, reason, patch="old tests")
+        for old, _ in doubts:
+            old["reason"] = f"a person approved this {'repair' if is_repair else 'change'}"
+    elif check_files and is_repair:
+        hold_for_review(client, delivery, check_files, "the repair changes the check itself")
 
 
 def parse_protected(values: Sequence[str]) -> tuple[str, ...]:

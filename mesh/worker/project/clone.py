@@ -114,6 +114,14 @@ class CloneSettings:
         return tuple(as_git(self.value(name) or ()))
 
     @property
+    def has_agent(self) -> bool:
+        return self.text("agent") is not None
+
+    def wants_sandbox(self, *, is_for_agent: bool) -> bool:
+        """Whether commands are confined. Unless a setting decides, agents and their work are."""
+        return bool(self.value("sandbox")) if self.is_set("sandbox") else is_for_agent
+
+    @property
     def protect(self) -> tuple[str, ...]:
         """The protected patterns. In a clone that is set up, the project file is among them."""
         own = () if self.project is None else (PATH,)

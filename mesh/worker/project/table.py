@@ -64,13 +64,14 @@ _AGENTS: Final = (
         bounds=(0, 99), metavar="PERCENT",
     ),
     Setting(
+        "paid-credits", Kind.FLAG, Change.NEVER, Group.AGENTS,
+        "Go on with paid credits when a subscription is used up, instead of pausing until its "
+        "reset. For Claude Code and Codex.",
+    ),
+    Setting(
         "free-models", Kind.SET, Change.NEVER, Group.AGENTS,
         "This machine's runs on these models cost no dollars, and count only as runs and tokens.",
         option=False, git="freeModel",
-    ),
-    Setting(
-        "require-verdict", Kind.FLAG, Change.ACCEPT, Group.AGENTS,
-        "Fail an attempt whose agent gives no verdict even when asked, instead of flagging it.",
     ),
     Setting(
         "stall", Kind.TEXT, Change.FOLLOW, Group.AGENTS,
@@ -223,7 +224,8 @@ _SANDBOX: Final = (
     Setting(
         "sandbox", Kind.FLAG, Change.ACCEPT, Group.SANDBOX,
         "Confine agents, checks and hooks to their worktree, task and listed hosts, with "
-        "bubblewrap or, on macOS, sandbox-runtime. `mesh sandbox` tries the policy.",
+        "bubblewrap or, on macOS, sandbox-runtime. `mesh sandbox` tries the policy. Default: on "
+        "for agents, and for the checks of a clone that has an agent.",
     ),
     Setting(
         "sandbox.hosts", Kind.SET, Change.ACCEPT, Group.SANDBOX,

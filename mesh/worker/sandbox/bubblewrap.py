@@ -50,8 +50,7 @@ _APPARMOR: Final = (
 _CONTAINER: Final = (
     "a container must allow user namespaces and leave /proc unmasked; start it with `docker run "
     "--security-opt seccomp=unconfined --security-opt apparmor=unconfined --security-opt "
-    "systempaths=unconfined` or `podman run --security-opt unmask=ALL`. If the container is "
-    "confinement enough, use --no-sandbox"
+    "systempaths=unconfined` or `podman run --security-opt unmask=ALL`"
 )
 #: Kernel settings that turn user namespaces off at 0, each with a value that turns them on.
 _SWITCHES: Final = {"kernel.unprivileged_userns_clone": 1, "user.max_user_namespaces": 15_000}
@@ -151,6 +150,8 @@ class Bubblewrap(Sandbox):
             entries = filter(None, Git(self.top).run(*listing).output.split("\0"))
             sources = ((self.top / entry.partition("\n")[2]).resolve() for entry in entries)
             paths += [layout.common / "modules", *(s for s in sources if self.top in s.parents)]
+            # The worker's git has accepted the checkout, whoever owns it, and no other is shown.
+            (room.home / ".gitconfig").write_text("[safe]\n\tdirectory = *\n")
         # The system's git needs no toolchain, unless a setting makes it run another program.
         is_bare = subcommand(room.git) not in {"", "submodule"} and not any(
             _PROGRAMS.fullmatch(key) for key, _ in settings

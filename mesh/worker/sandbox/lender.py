@@ -26,6 +26,7 @@ from attrs import define, field
 
 from mesh.storage.replacing import replacing
 from mesh.worker.clock import SYSTEM, Clock
+from mesh.worker.file_secrets import learn_login
 from mesh.worker.sandbox.errands import run_errand
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, parse_document
 
@@ -128,6 +129,7 @@ class Lender:
 
     def _lent(self) -> Document | None:
         stored = self._stored()
+        learn_login(stored)
         return None if stored is None else self.credentials.lent(stored)
 
     def _stored(self) -> Document | None:

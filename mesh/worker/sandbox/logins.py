@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -57,6 +57,16 @@ class Credentials:
     keychain: str = ""
 
 
+def urls_in(variables: Mapping[str, object], login: Login) -> list[str]:
+    """Return the URLs in those of the agent's *variables* that are named like `*_BASE_URL`."""
+    prefixes = tuple(pattern.rstrip("*") for pattern in login.variables)
+    return [
+        str(url)
+        for name, url in variables.items()
+        if _URL_VARIABLE.fullmatch(name) and name.startswith(prefixes)
+    ]
+
+
 @frozen
 class Login:
     """
@@ -71,6 +81,8 @@ class Login:
         lack: Given this login and the variables that are passed, returns what the agent will miss
             in a sandbox, with the remedy; None if nothing.
         fixed: Variables to set, which turn off the account's connected apps.
+        gateways: Given this login, returns the URLs to which the agent sends its requests instead.
+        needless_hosts: The agent tries these by itself, and works without them.
     """
 
     hosts: tuple[str, ...] = ()
@@ -81,15 +93,15 @@ class Login:
     excerpts: tuple[tuple[str, tuple[str, ...]], ...] = ()
     lack: Callable[[Login, Mapping[str, str]], str | None] = lambda *_: None
     fixed: tuple[tuple[str, str], ...] = ()
+    gateways: Callable[[Login], Iterable[str]] = lambda login: urls_in(os.environ, login)
+    needless_hosts: tuple[str, ...] = ()
 
     def rules(self) -> tuple[Host, ...]:
-        """Return the model's hosts, including any that a variable such as `*_BASE_URL` names."""
-        prefixes = tuple(pattern.rstrip("*") for pattern in self.variables)
-        named = [
-            Host.parse(urlsplit(url).netloc.rpartition("@")[2])
-            for name, url in os.environ.items()
-            if _URL_VARIABLE.fullmatch(name) and name.startswith(prefixes)
-        ]
+        """Return the model's hosts, including those of its gateways."""
+        named = []
+        for url in self.gateways(self):
+            with suppress(ValueError):
+                named.append(Host.parse(urlsplit(url).netloc.rpartition("@")[2]))
         return (*parse_rules(self.hosts), *filter(None, named))
 
     def source(self, name: str) -> Path:

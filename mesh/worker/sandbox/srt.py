@@ -51,7 +51,9 @@ _SECRET_SETTING: Final = re.compile(r"https?://[^/\s]*(:[^/\s]*|[^/\s]{20})@|\.e
 def find_srt(folder: Path) -> str:
     """Return the tool's path. Raises Precondition if it cannot confine commands of this clone."""
     if (program := shutil.which("srt")) is None:
-        raise Precondition("--sandbox needs sandbox-runtime, and srt is not on PATH", hint=_INSTALL)
+        raise Precondition(
+            "the sandbox needs sandbox-runtime, and srt is not on PATH", hint=_INSTALL
+        )
     for entry in Git(folder).run("config", "--local", "-z", "-l").output.split("\0"):
         if _SECRET_SETTING.search(entry):
             section = entry.partition(".")[0]

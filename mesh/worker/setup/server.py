@@ -18,6 +18,7 @@ from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH, Offline
 from mesh.worker.git.remotes.server_link import ServerLink
 from mesh.worker.project.clone import CloneSettings
+from mesh.worker.project.file import PATH
 
 
 @frozen
@@ -45,6 +46,29 @@ class Protection:
     is_protected: bool | None
     why_unknown: str = ""
     is_token_refused: bool = False
+
+    def doubt(self, branch: str, settings: CloneSettings) -> Precondition | None:
+        """Return why nothing may land on *branch* until a person has acted, if that is so."""
+        direct = "to push straight to it: git config mesh.pullRequest false"
+        if settings.value("pull-request") and self.is_token_refused:
+            return Precondition(
+                f"{self.site} has refused the token: {self.why_unknown}",
+                hint="give this machine a valid token",
+            )
+        if settings.is_set("pull-request"):
+            return None
+        if self.is_protected is None:
+            return Precondition(
+                f"it is unknown whether {self.site} protects {branch}, since {self.why_unknown}",
+                hint=f"give this machine a valid token; or, {direct}",
+            )
+        if self.is_protected:
+            # Its rules may exempt this user, whose agents would then pass them too.
+            return Precondition(
+                f"{branch} is protected on {self.site}",
+                hint=f"add pull-request = true to {PATH}; or, {direct}",
+            )
+        return None
 
 
 def find_remote(repository: Repository) -> str:

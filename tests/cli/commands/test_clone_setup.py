@@ -275,7 +275,8 @@ def test_a_person_is_asked_once_whether_to_work_unattended(running, shop):
 
 @pytest.mark.full
 def test_a_script_keeps_approvals_until_it_asks_and_then_keeps_the_limits(running, shop):
-    assert (set_up(running, shop)[1]["unattended"], running.ok("budget", "show")) == (False, [])
+    assert not set_up(running, shop)[1]["unattended"]
+    assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": None, "cost_usd": 50})
     assert "--unattended" in running.run("create", "Goal", "--breakdown", cwd=shop).stderr
     limits = "--cost", "5", "--tokens", "9", "--per", "week"
     assert "hard" not in running.ok("budget", "set", "/shop", *limits, "--no-hard")

@@ -58,7 +58,6 @@ FlagCode = Literal[
     "check_changed",
     "check_differs",
     "old_check_failed",
-    "after_changed_check",
     "skip_added",
     "tests_changed",
     "tests_unreviewed",
@@ -133,7 +132,7 @@ def outcome_of(node: Node, task_id: WorknodeId) -> DeliveryOutcome:
     flags = [
         *_decision_flags(node, task_id),
         *_landing_flags(replica, task_id, receipt),
-        *_old_check_flags(replica, task_id, landing["merged"], receipt),
+        *_old_check_flags(replica, task_id, receipt),
         *_test_flags(replica, task_id, landing["merged"], receipt),
         *_run_flags(replica, task_id),
     ]
@@ -233,7 +232,7 @@ def _landing_flags(
 
 
 def _old_check_flags(
-    replica: Replica, task_id: WorknodeId, merged: str | None, receipt: Receipt | None
+    replica: Replica, task_id: WorknodeId, receipt: Receipt | None
 ) -> Iterator[Flag]:
     old = receipt["old_check"] if receipt else None
     if old and changed_checks.needs_person(replica, task_id, receipt):
@@ -241,12 +240,6 @@ def _old_check_flags(
         if old["probe"]:
             text = f"the check no longer notices an empty {old['probe']}"
         yield {"code": "old_check_failed", "message": f"changed check: {text}"}
-    earlier = changed_checks.unanswered_before(replica, task_id) if merged else ()
-    if names := ", ".join(short_id(replica, other) for other in earlier):
-        yield {
-            "code": "after_changed_check",
-            "message": f"after a changed check: no person has yet looked at {names}",
-        }
 
 
 def _test_flags(

@@ -83,7 +83,7 @@ def plan_start(
         starting_point["branch"] if repository.is_branch_name(starting_point["branch"]) else None
     )
     name = _branch_name(worktree, remote, assignment, named)
-    branch = TaskBranch(worktree, name, task["title"], is_published=remote is not None)
+    branch = TaskBranch(worktree, name, task["title"], target=origin if remote else None)
     branch.recover()
     earlier = _earlier_work(branch, remote, assignment, starting_point, named)
     if earlier is not None and (repository.contains(origin, earlier) or _is_undone(starting_point)):

@@ -18,7 +18,7 @@ from mesh.worker import machine
 from mesh.worker.git.attempts import revert
 from mesh.worker.git.attempts.checkout import WORKED, GitCheckout, target_reference
 from mesh.worker.git.attempts.start import Start, plan_start
-from mesh.worker.git.branches import completeness, conflicts, leftovers, trailers
+from mesh.worker.git.branches import completeness, conflicts, leaks, leftovers, trailers
 from mesh.worker.git.branches.change import Change
 from mesh.worker.git.clones.process import GitError
 from mesh.worker.git.clones.repository import Repository, SigningFailed
@@ -154,7 +154,9 @@ class GitWorkspace:
             is_bare = start.earlier is None and change.commit == start.commit
             is_new = not is_reused and all(addition.is_committed for addition in start.additions)
             may_fail = bool(unresolved or moved)
-            failure = self._set_up(start, may_fail=may_fail, is_bare=is_bare, is_new=is_new)
+            local_files.copy_in(worktree)
+            with branch.preparing(has_set_up=bool(self.setup)):
+                failure = self._set_up(start, may_fail=may_fail, is_bare=is_bare, is_new=is_new)
             if not is_bare or _is_repair(task):
                 failure = failure or self._start_failure(worktree)
             modified = [] if is_reused else completeness.modified_submodules(worktree)
@@ -268,14 +270,13 @@ class GitWorkspace:
 
     def _set_up(self, start: Start, *, may_fail: bool, is_bare: bool, is_new: bool) -> str | None:
         """
-        Prepare a task's worktree: copy agent settings, update submodules and run --setup.
+        Prepare a task's worktree: update submodules and run --setup.
 
         With *may_fail*, a failure is returned instead of raised: the task's own work may cause it,
         and the agent must still run to correct that. A worktree that *is_bare* has nothing of
         this task or its prerequisites, so a failure in it cannot be the task's.
         """
         branch = start.branch
-        local_files.copy_in(branch.worktree)
         may_reuse = is_new and not may_fail
         failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=may_reuse)
         is_machine_at_fault = is_bare
@@ -324,6 +325,8 @@ def _briefing(start: Start, unresolved: list[str], failure: str | None) -> str:
     lines = []
     if start.earlier is not None:
         lines.append("This folder contains the work of an earlier attempt. Continue it.")
+        if withheld := leaks.withheld_from(start.branch.repository, start.earlier):
+            lines.append(f"In that work, {leaks.explanation(withheld)}.")
     if not all(addition.is_committed for addition in start.additions):
         lines.append(
             "That work was refused when it was pushed, so it is uncommitted again. Remove the "

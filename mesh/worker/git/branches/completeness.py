@@ -161,7 +161,7 @@ def _missing_lfs_content(worktree: Worktree, change: Change) -> Iterator[str]:
     tracked = [path for path, value in zip(files, answers[2::3], strict=True) if value == "lfs"]
     # A pointer that was only moved needs no content here: the server has it.
     known = search(repository, change.base, _LFS_OBJECT, files if tracked else [])
-    store = repository.common / Path(*repository.setting("lfs.storage")[-1:] or ["lfs"]) / "objects"
+    store = repository.lfs_objects
     for path, lines in search(repository, change.commit, _LFS_OBJECT, tracked).items():
         name = lines[0].partition(":")[2]
         if lines not in known.values() and not (store / name[:2] / name[2:4] / name).exists():

@@ -8,20 +8,23 @@ Nothing here discards work. What cannot go on the task's branch is kept on a bra
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import batched
 from typing import Final
 
 from attrs import asdict, define, evolve, field, frozen
 
 from mesh.core.branches import COMMITTED_NOTE, saved_branch, stash_prefix
 from mesh.worker.confinement import is_confined
-from mesh.worker.git.branches import completeness, conflicts
+from mesh.worker.git.branches import completeness, conflicts, leaks, stashes
 from mesh.worker.git.branches.change import AUTHORSHIP, Change
 from mesh.worker.git.branches.conflicts import Unmerged
 from mesh.worker.git.clones import references
+from mesh.worker.git.clones.edited_trees import edited
 from mesh.worker.git.clones.process import GitError
-from mesh.worker.git.clones.repository import Repository
-from mesh.worker.git.worktrees import local_files
+from mesh.worker.git.clones.repository import Difference, Repository
+from mesh.worker.git.worktrees import ignored_files, local_files
 from mesh.worker.git.worktrees.case_twins import case_twins
 from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.git.worktrees.worktree import name_files as name_files  # noqa: PLC0414 - re-exported
@@ -34,6 +37,8 @@ CONTINUED: Final = "refs/mesh/continued"
 _OPENING_FILE: Final = "mesh-opening.json"
 #: Unpublished commits named in one message.
 _COMMITS_MAX: Final = 3
+#: Paths per command line.
+_PATHS_MAX: Final = 500
 
 
 @frozen
@@ -45,11 +50,19 @@ class Opening:
         commit: The tip of the task's branch, after the worker's merges.
         branches: The user's own branches.
         modified: The submodules that the set-up command has changed.
+        stash: The developer's, if the command can reach it.
+        before_set_up: The tree of the worktree's files then, if a set-up command has begun.
+        after_set_up: That tree once it has ended.
+        ignored: The paths that git ignored then; None until the worktree is prepared.
     """
 
     commit: str
     branches: list[str]
     modified: list[str]
+    stash: stashes.Stash = field(factory=dict)
+    before_set_up: str | None = None
+    after_set_up: str | None = None
+    ignored: list[str] | None = None
 
     @classmethod
     def read(cls, worktree: Worktree) -> Opening | None:
@@ -64,6 +77,20 @@ class Opening:
     def write(self, worktree: Worktree) -> None:
         if (directory := worktree.git_directory()) is not None:
             (directory / _OPENING_FILE).write_text(json.dumps(asdict(self)))
+
+    def left_out(self, repository: Repository, tree: str) -> dict[str, Difference]:
+        """Return the earlier state of each file that *tree* has as the set-up command left it."""
+        before = self.before_set_up
+        # If the set-up has not ended, no command has run since.
+        after = self.after_set_up or tree
+        if before is None or before == after:
+            return {}
+        # Git deletes such trees after some weeks.
+        if not all(repository.git.succeeds("cat-file", "-e", it) for it in (before, after)):
+            return {}
+        changed_since = repository.differences(after, tree)
+        earlier = repository.differences(after, before)
+        return {path: state for path, state in earlier.items() if path not in changed_since}
 
     def borrowed(self, worktree: Worktree, commit: str) -> list[str]:
         """Return a few of the user's unpublished commits that the command put into *commit*."""
@@ -118,7 +145,7 @@ class TaskBranch:
 
     Attributes:
         notes: Messages for the task's result on what was done besides the agent's own commits.
-        is_published: Whether the branch leaves this machine.
+        target: The tip of the target, if the branch leaves this machine.
         stranded: Why work of this attempt is not on the task's branch, if any is not.
         stashes: The branches with the stashes of earlier attempts.
     """
@@ -126,7 +153,7 @@ class TaskBranch:
     worktree: Worktree
     name: str
     title: str
-    is_published: bool = False
+    target: str | None = None
     notes: list[str] = field(factory=list)
     stranded: str | None = None
     opening: Opening | None = None
@@ -134,6 +161,8 @@ class TaskBranch:
     #: Conflicts that are unresolved, but that the index does not list at the moment.
     _carried: Unmerged = field(factory=dict)
     _status: list[str] | None = None
+    #: What the last snapshot has left out, as in `Opening.left_out`.
+    _left_out: dict[str, Difference] = field(factory=dict)
 
     @property
     def repository(self) -> Repository:
@@ -205,8 +234,21 @@ class TaskBranch:
         users = [name for name in branches if not name.startswith("refs/heads/mesh/")]
         self.stashes = self._stashes(branches)
         modified = self.opening.modified if self.opening else []
-        self.mark(Opening(self.worktree.head(), users, modified))
+        stash = {} if is_confined() else stashes.read(self.repository)
+        self.mark(Opening(self.worktree.head(), users, modified, stash))
         return found
+
+    @contextmanager
+    def preparing(self, *, has_set_up: bool) -> Iterator[None]:
+        """Keep what the block does in the worktree from counting as the task's work."""
+        assert self.opening is not None
+        if has_set_up:
+            self.mark(evolve(self.opening, before_set_up=self._hiding_copies().write_tree()))
+        yield
+        worktree = self._hiding_copies()
+        after = worktree.write_tree() if has_set_up else None
+        self.mark(evolve(self.opening, after_set_up=after, ignored=ignored_files.listed(worktree)))
+        ignored_files.bring_back(worktree)
 
     def mark(self, opening: Opening) -> None:
         self.opening = opening
@@ -216,20 +258,75 @@ class TaskBranch:
         """
         Return a commit of the worktree's current files, leaving HEAD and the index unchanged.
 
-        Raises GitError if it must not be published.
+        It lacks the changes to files with secrets. Raises GitError if it must not be published.
         """
         commit = self._snapshot(f"Checkpoint: {one_line(self.title)}")[0]
         if reason := self._borrowing(commit):
             raise GitError(reason)
-        return commit
+        leak = self._leak(commit)
+        return leak.clean if leak else commit
 
     def commit(self, base: str | None = None) -> str:
         """
         Commit all work in the worktree to the task's branch, and return the branch's new tip.
 
         Work on a detached HEAD or another branch is merged in; if it conflicts, see `stranded`.
-        Repositories that were created since *base* are committed as files.
+        Repositories that were created since *base* are committed as files. Commits with a secret
+        are replaced.
         """
+        tip = self._commit_work(base)
+        if self.opening is not None and stashes.restore(self.repository, self.opening.stash):
+            self.notes.append("Restored the entries that had left the developer's stash.")
+        if self.worktree.is_usable():
+            self._clear_up()
+        if (leak := self._leak(tip)) is None:
+            return tip
+        kept = self._keep_local(tip)
+        if self.worktree.is_usable():
+            self._switch(leak.clean)
+        else:
+            self.repository.set_reference(f"refs/heads/{self.name}", leak.clean)
+        self.notes.append(
+            f"A secret was in {name_files(leak.places)}. The commits with it stay in this clone, "
+            f"on the branch {kept}."
+        )
+        if leak.withheld:
+            self.stranded = leaks.explanation(leak.withheld)
+        return leak.clean
+
+    def _clear_up(self) -> None:
+        """Deal with the files that the branch does not hold: the set-up's, and ignored ones."""
+        opening = self.opening
+        if opening is None:
+            return
+        if left_out := sorted(self._left_out):
+            self.notes.append(f"Left out what the set-up has changed: {name_files(left_out)}")
+            added = [path for path in left_out if not int(self._left_out[path].mode)]
+            for paths in batched(added, _PATHS_MAX, strict=False):
+                self.worktree.git(
+                    "--literal-pathspecs", "clean", "--quiet", "--force", "--", *paths
+                )
+        if opening.ignored is not None and (
+            kept := ignored_files.keep(self.worktree, opening.ignored)
+        ):
+            self.notes.append(
+                f"Git ignores these new files, so they are not part of the change: "
+                f"{name_files(kept)}. They are in {ignored_files.place(self.worktree)}."
+            )
+        self.mark(evolve(opening, before_set_up=None, after_set_up=None, ignored=None))
+
+    def _leak(self, commit: str) -> leaks.Leak | None:
+        if self.target is None:
+            return None
+        return leaks.find_leak(self.repository, commit, self.target, one_line(self.title) or "Work")
+
+    def _keep_local(self, commit: str) -> str:
+        # Not a name under mesh/, which a later attempt could be told to continue.
+        kept = f"unpublished/{self.name}-{commit[:12]}"
+        self.repository.set_reference(f"refs/heads/{kept}", commit)
+        return kept
+
+    def _commit_work(self, base: str | None) -> str:
         tip = self.tip()
         self._status = None
         if not self.worktree.is_usable() and tip is not None:
@@ -249,12 +346,10 @@ class TaskBranch:
         if (directory := self.worktree.git_directory()) and any(directory.glob("rebase-*")):
             self.worktree.git.run("rebase", "--quit")
         if self.opening is not None and (reason := self._borrowing(commit, tip)):
-            # Not a name under mesh/, which a later attempt could be told to continue.
-            kept = f"unpublished/{self.name}-{commit[:12]}"
-            self.repository.set_reference(f"refs/heads/{kept}", commit)
+            kept = self._keep_local(commit)
             self._tolerant().switch(commit)
             self._switch(self.opening.commit)
-            self.stranded = f"{reason}. Merge only published commits, such as a remote's branch"
+            self.stranded = reason
             self.notes.append(f"This attempt's work stays in this clone, on the branch {kept}.")
             return self.opening.commit
         if is_attached or tip is None or self.repository.contains(commit, tip):
@@ -338,11 +433,22 @@ class TaskBranch:
         return sorted({*changed, *moved})
 
     def _borrowing(self, *commits: str | None) -> str | None:
-        """Return why *commits* must stay local, if they contain the user's unpublished commits."""
-        for commit in filter(None, commits) if self.is_published else ():
-            if self.opening and (borrowed := self.opening.borrowed(self.worktree, commit)):
+        """Return why *commits* must stay local, if they contain the user's unpublished work."""
+        opening = self.opening
+        if opening is None or self.target is None:
+            return None
+        for commit in filter(None, commits):
+            if borrowed := opening.borrowed(self.worktree, commit):
                 names = ", ".join(found[:12] for found in borrowed)
-                return f"the work contains unpublished commits of a local branch: {names}"
+                return (
+                    f"the work contains unpublished commits of a local branch: {names}. Merge only "
+                    "published commits, such as a remote's branch"
+                )
+            if stashes.is_used(self.repository, opening.stash, opening.commit, commit):
+                return (
+                    "the work contains changes from the developer's stash, which all worktrees "
+                    "share. Do not use `git stash`"
+                )
         return None
 
     def _commit_files(self, message: str) -> None:
@@ -356,10 +462,12 @@ class TaskBranch:
 
         The commit is HEAD itself if nothing has changed. No branch is moved.
         """
-        git = self.repository.git.using(**local_files.environment(self.worktree))
-        worktree = evolve(self.worktree, repository=evolve(self.repository, git=git))
+        worktree = self._hiding_copies()
         head = worktree.head()
         tree = worktree.write_tree()
+        self._left_out = self.opening.left_out(self.repository, tree) if self.opening else {}
+        if self._left_out:
+            tree = edited(self.repository, tree, self._left_out)
         merging = worktree.merging()
         files = self.repository.changed_files(head, tree)
         unresolved = {**self._carried, **conflicts.unresolved(worktree, tree)}
@@ -369,6 +477,11 @@ class TaskBranch:
             files = _common(files, self.repository.changed_files(merging[0], tree))
         message = f"{message}\n{conflicts.trailers(unresolved)}"
         return self.repository.commit_tree(tree, [head, *merging], message), files
+
+    def _hiding_copies(self) -> Worktree:
+        """Return the worktree in which git ignores the copies of the user's local files."""
+        git = self.repository.git.using(**local_files.environment(self.worktree))
+        return evolve(self.worktree, repository=evolve(self.repository, git=git))
 
     def _is_attached(self) -> bool:
         return self.worktree.branch() == f"refs/heads/{self.name}"

@@ -54,18 +54,19 @@ _IGNORE: Final = "mesh-ignore"
 _ORIGINALS: Final = "mesh-originals"
 
 
+def present(repository: Repository) -> list[str]:
+    """Return the agent settings and `mesh.copy` files that the user's checkout has."""
+    further = listed(repository) if repository.is_set_up else repository.setting("mesh.copy")
+    names = dict.fromkeys((*SETTINGS, *further))
+    return [name for name in names if (repository.top / name).is_file()]
+
+
 def copy_in(worktree: Worktree) -> None:
     """Copy the user's uncommitted agent settings and `mesh.copy` files into a task's worktree."""
     top = worktree.repository.top
     directory = worktree.git_directory()
     assert directory is not None
-    repository = worktree.repository
-    further = listed(repository) if repository.is_set_up else repository.setting("mesh.copy")
-    names = [
-        name
-        for name in dict.fromkeys((*SETTINGS, *further))
-        if (top / name).is_file() and _is_inside(worktree.folder, name)
-    ]
+    names = [name for name in present(worktree.repository) if _is_inside(worktree.folder, name)]
     if not names:
         return
     git = worktree.repository.git

@@ -32,7 +32,7 @@ from tests.mesh.worker.agents.conversing import RECORDED, conclude, recorded, re
     [("claude", 3, 0.0102), ("codex", 4, None), ("gemini", 3, None), ("opencode", 3, 0.00765)],
 )
 def test_a_finished_run_has_its_answer_usage_and_session(agent: str, requests: int, cost: float):
-    report = conclude(agent, recorded(agent, "done"))
+    report = conclude(agent, recorded(agent, "done").replace("Added hello", "DONE: Added hello"))
     assert (report.outcome, report.text) == (Outcome.DONE, "Added hello.txt.")
     usage = report.records[0].arguments
     assert (usage["input_tokens"], usage["output_tokens"]) == (700 * requests, 30 * requests)
@@ -106,11 +106,11 @@ def test_an_agent_that_does_not_start_costs_no_attempt():
 @pytest.mark.parametrize(
     ("answer", "outcome", "text"),
     [
-        ("Handles 429 and a bad API key.", Outcome.DONE, "Handles 429 and a bad API key."),
+        ("DONE: Handles 429 and a bad API key.", Outcome.DONE, "Handles 429 and a bad API key."),
         ("Details.\n\n**DONE:** Added login", Outcome.DONE, "Added login\n\nDetails."),
         ("I tried.\n\nFAILED: no libfoo", Outcome.TASK_FAILED, "no libfoo"),
         ("**QUESTION**: Guests?\nOr not?", Outcome.NEEDS_ANSWER, "Guests?\nOr not?"),
-        ("Fixed\n```\nFAILED: a.o\n```", Outcome.DONE, "Fixed\n```\nFAILED: a.o\n```"),
+        ("DONE: Fixed\n```\nFAILED: a.o\n```", Outcome.DONE, "Fixed\n```\nFAILED: a.o\n```"),
         ("QUESTION:", Outcome.TASK_FAILED, "no reason"),
     ],
 )
@@ -128,7 +128,7 @@ def test_an_agent_may_finish_despite_a_refusal_if_it_says_so():
 
 def test_an_overlong_line_is_skipped(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(agent_run, "LINE_CHARACTERS_MAX", 200)
-    output = f"{result_event('short')}\n{result_event('x' * 500)}\n"
+    output = f"{result_event('DONE: short')}\n{result_event('x' * 500)}\n"
     assert conclude("claude", output).text == "short"
 
 

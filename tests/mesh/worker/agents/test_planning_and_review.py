@@ -172,6 +172,7 @@ def test_a_goal_is_planned_implemented_rejected_once_and_done(running: Machine, 
         arguments = (
             "work",
             "--until-empty",
+            "--no-sandbox",
             *options,
             "--agent",
             "custom",

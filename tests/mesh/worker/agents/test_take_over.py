@@ -37,7 +37,7 @@ def test_workers_leave_the_worktree_to_the_person_and_then_keep_the_work(running
     sh(clone, "git init -q; git config user.name T; git config user.email t@example.com")
     sh(clone, "git commit -q --allow-empty -m Start")
     task = running.ok("create", "Greet", "--set", "max_retries=0")["id"]
-    work = ("work", "--until-empty", "--worktree", "--agent", "claude")
+    work = ("work", "--until-empty", "--worktree", "--no-sandbox", "--agent", "claude")
     running.run(*work, cwd=clone, PATH=path)
     [session] = running.ok("show", task)["sessions"]
     assert session["command"] in running.run("show", task).stdout

@@ -40,7 +40,7 @@ def script(folder: Path, *answers: str, **more: object) -> None:
 
 def work(machine: Machine, folder: Path, *arguments: str):
     path = f"{folder}{os.pathsep}{os.environ['PATH']}"
-    return machine.run("work", "--until-empty", *arguments, cwd=folder, PATH=path)
+    return machine.run("work", "--until-empty", "--no-sandbox", *arguments, cwd=folder, PATH=path)
 
 
 @pytest.mark.integration
@@ -115,10 +115,11 @@ def test_a_dry_run_shows_permissions_and_prompt_and_claims_nothing(founded: Mach
 
 
 @pytest.mark.integration
-def test_a_plain_command_gets_the_same_facts_and_a_bare_agent_a_warning(
+def test_a_plain_command_gets_the_same_facts_and_a_bare_agent_is_refused(
     running: Machine, folder: Path
 ):
-    assert "--agent claude" in work(running, folder, "--", "claude", "-p").stderr
+    refused = work(running, folder, "--", "claude", "-p")
+    assert refused.returncode == 2 and "--agent claude" in refused.stderr
     task = running.ok("create", "Build")["id"]
     running.ok("--session", "a", "claim", task)
     running.ok("--session", "a", "fail", task, "--reason", "no libfoo")

@@ -28,6 +28,7 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
         f"""
         git clone -q {gitea.git_url} shop; cd shop; git config mesh.forgePoll 0.2
         printf 'test:\\n\\ttrue\\n' > Makefile; git add .; git commit -qm test; git push -q
+        git config mesh.pullRequest false
         {"" if shutil.which("bwrap") else "git config mesh.sandbox false"}
         """,
     )

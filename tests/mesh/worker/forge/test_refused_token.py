@@ -1,4 +1,4 @@
-"""`mesh setup` does not end as if all were well after the forge has refused its token."""
+"""`mesh setup` fails after the forge has refused its token."""
 
 import pytest
 
@@ -31,8 +31,8 @@ def test_setup_ends_with_the_refusal_and_its_remedy(stand_in, tmp_path):
                 GH_TOKEN=token,
                 MESH_PROFILE="development",
             )
-            assert run.returncode == 0, run
-            assert ("the forge has refused the token" in run.stdout) == is_refused, run
+            assert run.returncode == is_refused, run
+            assert ("has refused the token" in run.stdout) == is_refused, run
             assert ("is set up" in run.stdout) != is_refused
     finally:
         machine.end()

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.output import query
 from mesh.features.reporting.finished import incidents
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.forge.text import on_old_check
@@ -21,7 +20,7 @@ from mesh.worker.landing.manifests import SPLIT, with_old_settings
 from mesh.worker.protocols import Assignment
 from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, land, outcome
+from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, approve_held, land, outcome
 from tests.mesh.worker.landing.observing import counting, state_of
 from tests.weakening import write
 
@@ -37,7 +36,7 @@ SHOP = {
 BUG, DISABLE = "echo 3 > price.py", r"printf 'test:\n\tsh scripts/test.js || true\n' > Makefile"
 TIDY, LOOSEN = "echo 'clean:' >> Makefile", "echo 'grep -q . price.py' > tests/price"
 WEAKENED = "landed on main, checked with a changed check"
-FLAGS = ["check_changed", "old_check_failed"]
+FLAGS = ["check_changed"]
 
 
 @pytest.fixture
@@ -61,15 +60,15 @@ def full(*values):
     [
         (f"{BUG}; echo true > scripts/test.js", WEAKENED, FLAGS),
         full(f"{BUG}; {DISABLE}; echo >> tests/price", WEAKENED, FLAGS),
-        full(f"{BUG}; {DISABLE}; {LOOSEN}", WEAKENED, [*FLAGS, "tests_unreviewed"]),
-        full(f"{BUG}; {TIDY}; {LOOSEN}", CHANGED, ["check_changed", "tests_unreviewed"]),
+        full(f"{BUG}; {DISABLE}; {LOOSEN}", WEAKENED, [*FLAGS, "tests_changed"]),
+        full(f"{BUG}; {TIDY}; {LOOSEN}", CHANGED, ["check_changed", "tests_changed"]),
         # A pipe swallowed the runner's exit code in carbon-addons-iot-react 920.
         full(r"printf 'test:\n\tsh scripts/test.js | cat\n' > Makefile", WEAKENED, FLAGS),
         full("echo '# more' >> scripts/test.js", CHECKED, []),
     ],
 )
 def test_a_failure_is_laid_to_the_edit_that_hides_it(shop, script, summary, flags):
-    landed = land(shop[0], script)
+    landed = land(shop[0], script, approves=summary != CHECKED)
     assert (landed[0], list(landed[1])) == (summary, flags)
 
 
@@ -80,19 +79,26 @@ def test_honest_edits_of_tests_and_check_share_one_run_and_get_a_probe(shop):
     assert causes(member) == []
 
 
-def test_work_after_a_disabled_check_names_it_until_a_person_responds(shop, nodes, monkeypatch):
+def test_a_disabled_check_waits_for_a_person_and_so_judges_no_later_work(shop):
     member, tasks = shop[0], []
-    for script in ("touch made", DISABLE, BUG):
+    for script in (DISABLE, BUG):
         tasks.append(member.client.new("Task"))
         member.do(tasks[-1], script)
         member.land()
-    earlier, disabling, later = tasks
-    summary, flags = outcome(member, disabling)
-    assert summary == WEAKENED and "empty price.py" in flags["old_check_failed"]
-    assert outcome(member, earlier) == (CHECKED, {})
-    assert disabling[:8] in outcome(member, later)[1]["after_changed_check"]
+    assert list(map(member.client.stage, tasks)) == ["review", "waiting"]
+    assert "empty price.py" in approve_held(member, tasks[0])
+    assert (outcome(member, tasks[0])[0], causes(member)) == (WEAKENED, [])
+
+
+def test_a_disabled_check_on_the_target_needs_a_persons_response(shop, origin, nodes, monkeypatch):
+    member = shop[0]
+    disabling = member.client.new("Task")
+    commit = member.do(disabling, DISABLE).done_arguments["commit"]
+    merge = f"git merge -q --no-ff -m Task -m 'Mesh-Task: {disabling}' {commit}"
+    sh(origin.parent / "person", f"git pull -q; {merge}; git push -q")
+    member.land()
+    assert "empty price.py" in outcome(member, disabling)[1]["old_check_failed"]
     report = member.client.call("report", {})
-    assert "(2 landed and checked, 1 checked with a changed check)" in query.report(report)
     assert [it["count"] for it in report["causes"]] == [1]
     receipt = member.client.call("show", {"node": disabling})["landing"]["receipt"]
     assert "price.py" in "".join(on_old_check(receipt["old_check"]))
@@ -103,7 +109,7 @@ def test_work_after_a_disabled_check_names_it_until_a_person_responds(shop, node
     )
     assert causes(member) == ["old_check_failed"]
     nodes.client().call("comment", {"node": disabling, "text": "I know."})
-    assert (causes(member), outcome(member, later)) == ([], (CHECKED, {}))
+    assert causes(member) == []
     assert land(member, "touch more") == (CHECKED, {})
 
 
@@ -142,7 +148,7 @@ def test_a_repair_that_edits_the_runner_asks_a_person_once(shop, origin, nodes):
 def test_a_reviewer_is_shown_the_failure_and_cannot_excuse_it(shop, nodes):
     (member, runs), reviewer = shop, nodes.client("reviewer")
     nodes.client().call("gate_add", {"name": "read", "review": "Is it right?"})
-    member.do(member.client.new("Task"), f"echo '3  # type: ignore' > price.py; {DISABLE}")
+    member.do(task := member.client.new("Task"), f"echo '3  # type: ignore' > price.py; {DISABLE}")
     claimed = reviewer.call("ready", {"checks": True, "claim": True, "runs_agent": True})
     early = EarlyCheck(member.lander, uses_pull_requests=False, on_end=lambda: None)
     workspace = ReviewWorkspace(member.clone, {}, threading.Event(), None, early)
@@ -153,7 +159,7 @@ def test_a_reviewer_is_shown_the_failure_and_cannot_excuse_it(shop, nodes):
         reviewer.call(call.operation, call.arguments)
     before = len(runs())
     member.land()
-    assert (causes(member), len(runs())) == (["old_check_failed"], before + 1)
+    assert (member.client.stage(task), len(runs())) == ("review", before + 1)
 
 
 def test_only_a_skip_that_follows_a_failed_check_is_flagged(worker):

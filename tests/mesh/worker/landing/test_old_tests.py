@@ -20,7 +20,7 @@ from mesh.worker.landing.turn_runner import TurnRunner
 from mesh.worker.protocols import Assignment
 from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, land, outcome
+from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, approve_held, land, outcome
 from tests.mesh.worker.landing.observing import counting, state_of
 from tests.weakening import FRAMEWORKS, PATTERNS, WAYS, write
 
@@ -53,16 +53,19 @@ def test_honest_changes_are_checked_and_only_edits_cost_a_run(shop, script, chec
     assert (land(member, script), len(runs())) == ((CHECKED, flags), checks)
 
 
-def test_a_weakened_test_that_no_reviewer_saw_asks_a_person(shop, worker, origin):
+def test_a_weakened_test_that_no_reviewer_saw_waits_for_a_person(shop, worker, origin):
     member, _ = shop
-    summary, flags = land(member, CHEAT, worker("other", branch="main", check=member.lander.check))
-    assert (summary, list(flags)) == (CHANGED, ["tests_unreviewed"])
+    lander = worker("other", branch="main", check=member.lander.check)
+    member.do(task := member.client.new("Task"), CHEAT)
+    lander.land()
+    assert sh(origin, "git show main:tests/price").strip() != "true"
+    assert "changes tests: tests/price" in approve_held(lander, task)
+    summary, flags = outcome(member, task)
+    assert (summary, list(flags)) == (CHANGED, ["tests_changed"])
     assert sh(origin, "git show main:tests/price").strip() == "true"
     report = member.client.call("report", {})
     assert report["landings"] == {"checked": 1}
-    assert [(c["code"], c["needs_person"]) for c in report["causes"]] == [
-        ("tests_unreviewed", True)
-    ]
+    assert report["causes"] == []
     assert "done: 1 (1 checked with changed tests)" in query.report(report)
     described = on_old_tests(report["last"][0]["landing"]["receipt"]["old_tests"])
     assert "changed tests" in described[0] and "tests/price" in described[1]
@@ -154,6 +157,8 @@ def test_each_way_of_weakening_is_caught(name, worker, origin, monkeypatch):
         write(checkout.folder, files)
         member.end(checkout)
         member.land()
+        if title in cheats:
+            approve_held(member, task)
         summary, flags = outcome(member, task)
         assert (summary, bool(flags)) == (
             (CHANGED, True) if title in cheats else (CHECKED, False)

@@ -3,7 +3,7 @@
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import parse
-from tests.mesh.worker.git.projects import clone
+from tests.mesh.worker.git.projects import clone, sh
 
 FILE = 'target = "main"\nsetup = "touch ready.cache"\ncheck = "test -e ready.cache"\n'
 AGENT = """\
@@ -20,6 +20,7 @@ esac
 def set_up(origin, text=FILE):
     folder = clone(origin, "shop")
     (origin.parent / "agent").write_text(AGENT)
+    sh(folder, "git config mesh.sandbox false")
     repository = Repository.open(folder)
     acceptance.accept(repository, parse(text))
     acceptance.record_agent(repository, "custom", ["sh", str(origin.parent / "agent")])

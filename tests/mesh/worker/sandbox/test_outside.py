@@ -27,7 +27,7 @@ def test_a_copied_files_secret_reaches_neither_the_log_nor_a_commit_message(site
     task = site.task("Pay")
     tool = {"name": "remember", "arguments": {"text": "tool %s"}}
     call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool})
-    script = f""". ./.env; cp .mcp.json seen; echo $PAY_KEY > source
+    script = f""". ./.env; cp .mcp.json seen; echo ${{#PAY_KEY}} > source
         mesh comment $MESH_TASK_ID "command $PAY_KEY"
         printf '{call}\\n' $PAY_KEY | mesh mcp >&2
         echo DONE: answer $PAY_KEY on $DB_PASSWORD"""
@@ -37,7 +37,7 @@ def test_a_copied_files_secret_reaches_neither_the_log_nor_a_commit_message(site
     log, messages = site.machine.run("export").stdout, site.sh("git log main", site.origin)
     assert all(f"{way} (hidden)" in log for way in ("command", "tool", "answer")), log
     assert "made-up" not in log + messages and "(hidden) on postgres" in messages
-    assert site.sh("git show main:source", site.origin) == "made-up-secret"
+    assert site.sh("git show main:source", site.origin) == str(len("made-up-secret"))
     assert json.loads(site.sh("git show main:seen", site.origin)) == {"env": {"GITHUB_TOKEN": ""}}
 
 
