@@ -20,13 +20,17 @@ def _done(verb: str, files: list[FileView]) -> str:
     )
 
 
+def file_name(file: FileView) -> str:
+    return one_line(file["name"]) + (" (of a discarded run)" if file.get("discarded") else "")
+
+
 def attach(data: list[FileView]) -> str:
     return _done("attached", data)
 
 
 def file_list(data: list[FileView]) -> str:
     rows = [
-        (file["short"], file["name"], size(file["size"]), file["role"], *_storage(file))
+        (file["short"], file_name(file), size(file["size"]), file["role"], *_storage(file))
         for file in data
     ]
     return table(rows, ("ID", "NAME", "SIZE", "ROLE", "KEPT", "COPIES")) or "no files"

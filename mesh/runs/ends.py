@@ -18,7 +18,7 @@ RunOutcome = Literal["done", "failed", "waiting", "deferred", "stopped", "lost"]
 #: Why a run has ended without a result of its task, and without using an attempt.
 EndCause = Literal[
     "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted", "split",
-    "expired",
+    "expired", "unfit",
 ]  # fmt: skip
 
 
@@ -41,6 +41,7 @@ ENDS: Final[Mapping[EndCause, End]] = {
     "expired": End(
         "stopped", "it never started, since the task had expired when it was taken over"
     ),
+    "unfit": End("stopped", "its worker left the task to others: {detail}"),
 }
 _BY_REPORT: Final[Mapping[Outcome, RunOutcome]] = {
     Outcome.DONE: "done",

@@ -56,6 +56,13 @@ def test_each_order_is_paid_exactly_once(seed):
     search(seed, seed, "--only=Orders")
 
 
+@pytest.mark.parametrize(
+    "last", [pytest.param(2, marks=pytest.mark.full), pytest.param(100, marks=pytest.mark.slow)]
+)
+def test_no_child_escapes_its_parents_limits_or_outlasts_its_refund(last):
+    search(900_001, 900_000 + last, "--only=Families")
+
+
 @pytest.mark.slow
 def test_new_scenarios_have_no_violation(campaign):
     for seed in campaign():

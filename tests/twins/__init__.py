@@ -6,4 +6,5 @@ Twin tests: the same work with and without one feature must get the same answers
 - `readings` asks every reading operation, and collects the events, the metrics and the verdict.
 - `effects` tries every writing operation, and notes what becomes of its task.
 - `answers` makes the answers of two meshes comparable, and finds their differences.
+- `test_families` has twins of another kind: one program, with and without children.
 """

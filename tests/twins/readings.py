@@ -57,6 +57,9 @@ def read_all(feature: Feature) -> Answers:
             for title, task in tasks.items() if TARGET in json.dumps(call) else [("", "")]:
                 aimed = call.with_ids({TARGET: task, PARENT: twin.swarm, ELSEWHERE: twin.swarm})
                 found[call.name][f"{call.args} {title}"] = twin.ask(call.name, **aimed.args)
+        for export in found["export"].values():
+            # It is one text, with each task's id and times.
+            export.pop("text", None)
         found["metrics"]["all"] = _metrics(twin)
         found["verdict"]["all"] = asdict(twin.cluster.verdict())
         found["paid"]["all"] = twin.paid.copy()

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import filterfalse
 from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_WORK, OP_RESULT
+from capability.ops import NS_WORK, OP_RELEASE, OP_RESULT
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
 from mesh.features.agents.run_ends import RunEnd, recorded_ends
-from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
+from mesh.features.agents.usage import Run, Usage, is_counted, runs_of, total_usage
 from mesh.features.agents.worker_versions import recorded_versions
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.runs.ends import EndCause
-from mesh.worknode.lifecycle.duplicates import SPLIT
+from mesh.worknode.lifecycle.duplicates import SPLIT, has_started, was_given_back
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.review_claims import RETURNS
 from mesh.worknode.lookup.reading import log
@@ -59,7 +60,7 @@ class Attempt(TypedDict):
         run: The number that people see, which counts only the runs of agents.
         outcome: `delivered` means submitted and awaiting review or merge, and `rejected` that one
             of those failed; `duplicate` finished after another attempt's result; `lost` was taken
-            over or lost a race for the claim; `released`, `asked` (stopped to ask a question) and
+            over or ran beside the winner; `released`, `asked` (stopped to ask a question) and
             `returned` (by a lander, as after a conflict) used none of the task's retries.
         reason: The failure reason, the question, or the first line of the result; also the error of
             a run that was released.
@@ -90,6 +91,26 @@ class Attempt(TypedDict):
     worker_version: NotRequired[str]
 
 
+def listed_runs(replica: Replica, task: WorknodeId) -> list[Run]:
+    """Return the runs that people see and number: not the claims that lost a race at once."""
+    runs = runs_of(replica, task)
+    if len(runs) < 2:
+        return runs
+    record = replica.store.worknodes[task]
+    state = replica.store.task_state(task)
+
+    def has_only_raced(run: Run) -> bool:
+        claim = run.claim
+        if state.outcomes[claim.at] != task_state.LOST or is_counted(replica, task, run):
+            return False
+        # Without a release, its machine may be apart, and still running the task.
+        is_released = any(it.code == OP_RELEASE and claim.at in it.cites for it in record.steps)
+        is_split = was_given_back(record, state, claim)
+        return is_released and not (is_split or has_started(record, state, claim))
+
+    return list(filterfalse(has_only_raced, runs))
+
+
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
     """
     Return the latest attempts by agents to do a task, oldest first.
@@ -107,7 +128,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     ends = recorded_ends(replica, task_id)
     versions = recorded_versions(replica, task_id)
     attempts: list[Attempt] = []
-    for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
+    for number, run in list(enumerate(listed_runs(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
         claim = run.claim
         author = replica.author_of(run.claim.at)
         outcome = _outcome(state, run)

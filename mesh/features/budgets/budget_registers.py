@@ -32,6 +32,8 @@ PERIOD: Final = "period_s"
 _BY_SETTING: Final = "by_setting"
 #: This limit has only its own register, and is not in `_budget`.
 _PER_TASK: Final = "per_task_micros"
+#: Says that the limit counts a task's children. It is written with the limit, and 0.12.0 did not.
+_WITH_CHILDREN: Final = "per_task_with_children"
 
 #: The period and the limits. None is all time, or no limit.
 type Settings = Mapping[str, int | None]
@@ -43,13 +45,16 @@ class TenantSettings(NamedTuple):
     settings: Settings
     is_hard: bool
     per_task_micros: int
+    counts_children: bool
 
 
 def tenant_settings_of(store: Store, swarm: WorknodeId) -> TenantSettings | None:
     if not isinstance(whole := stored_value(store, swarm, TENANT_BUDGET), dict):
         return None
     settings = {name: _number(whole.get(name)) for name in (PERIOD, *UNITS)}
-    return TenantSettings(settings, whole.get("hard") is True, _number(whole.get(_PER_TASK)) or 0)
+    per_task = _number(whole.get(_PER_TASK)) or 0
+    counts_children = whole.get(_WITH_CHILDREN) is True
+    return TenantSettings(settings, whole.get("hard") is True, per_task, counts_children)
 
 
 def tenant_write(swarm: WorknodeId, budget: TenantSettings | None) -> Write:
@@ -57,6 +62,7 @@ def tenant_write(swarm: WorknodeId, budget: TenantSettings | None) -> Write:
         **budget.settings,
         "hard": budget.is_hard,
         _PER_TASK: budget.per_task_micros,
+        _WITH_CHILDREN: budget.counts_children,
     }
     return SetRegister(swarm, *TENANT_BUDGET, from_json(whole))
 
@@ -79,10 +85,16 @@ def per_task_micros(store: Store, item: WorknodeId) -> int:
     return _number(stored_value(store, item, _register(_PER_TASK))) or 0
 
 
+def counts_children(store: Store, item: WorknodeId) -> bool:
+    """Whether that limit is for a task with its children, and not for each of them alone."""
+    return stored_value(store, item, _register(_WITH_CHILDREN)) is True
+
+
 def per_task_writes(store: Store, item: WorknodeId, micros: int | None) -> list[Write]:
     """Return the writes that set that limit. None keeps it, unless its budget was removed."""
     if micros is not None:
-        return [SetRegister(item, *_register(_PER_TASK), micros)]
+        mark = SetRegister(item, *_register(_WITH_CHILDREN), True)
+        return [SetRegister(item, *_register(_PER_TASK), micros), mark]
     if per_task_micros(store, item) and not (_shown(store, item) and is_marked_hard(store, item)):
         return [SetRegister(item, *_register(_PER_TASK), None)]
     return []

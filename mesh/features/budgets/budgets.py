@@ -12,6 +12,7 @@ from capability.ids import WorknodeId
 from capability.permissions import PLAN, WRITE
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.workers import is_job_session
+from mesh.features.agents.attempts import listed_runs
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.prices import estimate_micros
@@ -62,7 +63,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
 from mesh.worknode.items.resolve import resolve
-from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.items.task_families import charged_items
 from mesh.worknode.lookup.names import (
     WorknodeRef,
     ancestors_of,
@@ -199,7 +200,8 @@ async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetA
     kept, named = _edit(context, before, args, _PERIODS_S["day"])
     if (per_task := _limit_micros(args["per_task"])) is None:
         per_task = before.per_task_micros if before else 0
-    wanted = TenantSettings({**kept, **named}, args["hard"], per_task)
+    counts_children = args["per_task"] is not None or bool(before and before.counts_children)
+    wanted = TenantSettings({**kept, **named}, args["hard"], per_task, counts_children)
     # A program states its budget at each start, so write only a change.
     if wanted != budget_registers.tenant_settings_of(store, swarm):
         await context.submit([budget_registers.tenant_write(swarm, wanted)])
@@ -441,7 +443,7 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
     """Replace the cost or token counts of any node's run; below a `_fixed_budget`, only upwards."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    runs = runs_of(replica, task_id)
+    runs = listed_runs(replica, task_id)
     short = short_id(replica, task_id)
     given = {
         "input_tokens": args["input_tokens"],
@@ -483,7 +485,7 @@ def _fixed_budget(context: Context, task_id: WorknodeId) -> WorknodeId | None:
     """Return the nearest item whose budget counts a task, and which the caller may not change."""
     store = context.node.replica.store
     may_plan = permission_filter(context, PLAN)
-    for item in lineage(store, task_id):
+    for item in charged_items(store, task_id):
         if (budget := budget_of(store, item)) is None:
             continue
         if not may_plan(item) or (budget.is_hard and is_job_session(context.session)):

@@ -10,7 +10,7 @@ budget or rate that is set later holds a run for at most 1/64 of its period too 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from copy import copy
@@ -32,6 +32,7 @@ from mesh.features.budgets.budget_registers import PERIOD, UNITS, settings_of, t
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.pruning.choice import Floors, is_task
 from mesh.replica.replica import Replica
+from mesh.worknode.items.task_families import charged_items, with_payers
 from mesh.worknode.lookup.reading import log
 from mesh.worknode.resumption.pruned import PRUNED_RUNS, Stubs, is_stub
 from mesh.worknode.state.store import Store, Worknode
@@ -143,10 +144,10 @@ def spending_notes(
     sums = _Sums(now_ms, cache(partial(_longest_period_ms, store)))
 
     def charge(item: WorknodeId, charges: Iterable[Charge]) -> Iterator[None]:
-        scope = next((it for it in _scopes(store, item) if it not in gone), None)
-        for one in charges:
-            if scope is not None:
-                sums.add(scope, one)
+        signs = _signs(store, item, gone)
+        for at_ms, amounts in charges:
+            for scope, sign in signs.items():
+                sums.add(scope, Charge(at_ms, Amounts._make(sign * it for it in amounts)))
             yield
 
     for item, charges in _noted(store).items():
@@ -155,6 +156,24 @@ def spending_notes(
         yield from charge(item, charges_of(_up_to(replica, item, floors.last), item))
         yield
     return {NOTE: sums.encode()}
+
+
+def _signs(store: Store, item: WorknodeId, gone: AbstractSet[WorknodeId]) -> dict[WorknodeId, int]:
+    """
+    Return the staying items that are charged for *item*, so that each budget counts it once.
+
+    A child that lies apart from its caller is charged in both places, and refunded where they meet.
+    """
+    signs = Counter[WorknodeId]()
+    counting = set(charged_items(store, item))
+    covered: set[WorknodeId] = set()
+    for task in with_payers(store, item):
+        staying = [it for it in _scopes(store, task) if it not in gone]
+        staying = staying if task == item else [it for it in staying if it in counting]
+        signs.update(staying[:1])
+        signs.subtract([it for it in staying if it in covered][:1])
+        covered.update(staying)
+    return {scope: sign for scope, sign in signs.items() if sign}
 
 
 def _longest_period_ms(store: Store, item: WorknodeId) -> int:

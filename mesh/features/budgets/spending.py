@@ -1,7 +1,8 @@
 """
 Budgets and what has been spent against them.
 
-A budget limits the runs, tokens or money of a subtree within a rolling period. Spending is derived
+A budget limits the runs, tokens or money of a subtree within a rolling period. The children of its
+tasks count too, wherever they lie (`mesh.worknode.items.task_families`). Spending is derived
 from the claims and usage reports in the replica, so every node computes it for itself. It is added
 up from the index when a budget is first needed or a subtree moves, and then follows the index's
 changes. A tenant without a budget of its own has the one that its swarm gives each tenant. Archived
@@ -22,7 +23,7 @@ from typing import Final
 from attrs import evolve
 
 from capability.ids import TRASH, WorknodeId
-from crdt.classes import define, statically_frozen
+from crdt.classes import define, field, statically_frozen
 from crdt.codec import INT_MAX
 from mesh.features.budgets import budget_registers
 from mesh.features.budgets.budget_registers import (
@@ -42,10 +43,19 @@ from mesh.features.index.spent import Spent, SpentChange
 from mesh.features.index.tables import Previous
 from mesh.features.splits.majority import sole_spender
 from mesh.node.node import Node
-from mesh.operations.token_scope import is_within
 from mesh.replica.pruning.choice import is_task
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.items.declared import limits_over
+from mesh.worknode.items.task_families import (
+    IsSpared,
+    charged_items,
+    charged_through,
+    counting_items,
+    limits_of_callers,
+    members_below,
+    payer_of,
+    with_payers,
+)
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.inheritance import per_parent
@@ -58,10 +68,12 @@ UNITS: Final = budget_registers.UNITS
 _NOTHING: Final = Amounts()
 _OLDEST: Final = "SELECT min(at_ms) FROM spent WHERE at_ms > ?"
 _SUMS: Final = """
-    SELECT scope, task = ?, count(*), total(tokens), total(cost), total(unpriced),
+    SELECT scope, payer, task = ?, count(*), total(tokens), total(cost), total(unpriced),
         total(estimated), total(unpriced AND estimated IS NOT NULL)
-    FROM spent WHERE at_ms > ? AND at_ms <= ? GROUP BY 1, 2
+    FROM spent WHERE at_ms > ? AND at_ms <= ? GROUP BY 1, 2, 3
 """
+#: Runs with the same scope and payer count in the same totals, unless they are a window's own.
+type _Group = tuple[WorknodeId | None, WorknodeId | None, bool]
 
 
 @statically_frozen
@@ -79,6 +91,8 @@ class Budget:
     is_hard: bool = False
     #: What one task may cost below a hard budget; 0 for no limit.
     per_task_micros: int = 0
+    #: Whether a task's children count towards that.
+    counts_children: bool = False
     #: Whether what is left is divided among machines that are apart. That takes a note on each
     #: machine every few seconds, so a tenant's budget has shares only if it is itself marked hard.
     has_shares: bool = False
@@ -160,10 +174,21 @@ def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     own = Budget.of(settings)
     if is_marked_hard(store, subtree):
         per_task = per_task_micros(store, subtree)
-        own = evolve(own, is_hard=True, per_task_micros=per_task, has_shares=True)
+        own = evolve(
+            own,
+            is_hard=True,
+            per_task_micros=per_task,
+            counts_children=bool(per_task) and budget_registers.counts_children(store, subtree),
+            has_shares=True,
+        )
     if inherited is not None and inherited.is_hard:
-        per_task = own.per_task_micros or inherited.per_task_micros
-        own = evolve(own, is_hard=True, per_task_micros=per_task)
+        source = own if own.per_task_micros else inherited
+        own = evolve(
+            own,
+            is_hard=True,
+            per_task_micros=source.per_task_micros,
+            counts_children=source.counts_children,
+        )
     return own
 
 
@@ -172,9 +197,13 @@ def _with_subtree(store: Store, subtree: WorknodeId) -> tuple[WorknodeId, Budget
     return None if budget is None else (subtree, budget)
 
 
-def _budgets_over(store: Store, item: WorknodeId) -> list[tuple[WorknodeId, Budget]]:
-    """Return the budgets that cover *item*, with their subtrees, nearest first."""
-    return limits_over(store, item, _with_subtree)
+def _budgets_over(
+    store: Store, item: WorknodeId, is_spared: IsSpared | None = None
+) -> list[tuple[WorknodeId, Budget]]:
+    """Return the budgets that hold *item* back, with their subtrees, its own ancestors' first."""
+    own = limits_over(store, item, _with_subtree)
+    of_callers = limits_of_callers(store, item, _with_subtree, is_spared)
+    return [*own, *of_callers] if of_callers else own
 
 
 @per_parent
@@ -182,13 +211,19 @@ def tenant_budget_of(store: Store, swarm: WorknodeId) -> Budget | None:
     """Return the budget that *swarm* gives each of its tenants."""
     if (stored := tenant_settings_of(store, swarm)) is None:
         return None
-    budget = Budget.of(stored.settings)
-    return evolve(budget, is_hard=stored.is_hard, per_task_micros=stored.per_task_micros)
+    return evolve(
+        Budget.of(stored.settings),
+        is_hard=stored.is_hard,
+        per_task_micros=stored.per_task_micros,
+        counts_children=stored.counts_children,
+    )
 
 
 def has_budget(store: Store, item: WorknodeId) -> bool:
-    """Return whether any budget covers *item*."""
-    return bool(_budgets_over(store, item))
+    """Return whether any budget counts the runs of *item*."""
+    if limits_over(store, item, _with_subtree):
+        return True
+    return any(budget_of(store, it) for it in charged_through(store, payer_of(store, item)))
 
 
 def is_hard(store: Store, item: WorknodeId) -> bool:
@@ -207,12 +242,13 @@ def has_hard_budgets(node: Node) -> bool:
 
 def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -> list[Spending]:
     """
-    Return the spending budgets of an item and its ancestors with their use, nearest first.
+    Return the budgets of an item, its ancestors and its callers with their use, nearest first.
 
     With *may_lag*, the runs of the last few seconds may be missing, as for `lagging_index`.
     Cost: O(depth) if there are none.
     """
-    if not (budgets := _budgets_over(node.replica.store, worknode_id)):
+    is_spared = node.tasks.endings.awaits_hook
+    if not (budgets := _budgets_over(node.replica.store, worknode_id, is_spared)):
         return []
     reading = _READ.get()
     known = {} if reading is None or may_lag else reading
@@ -297,19 +333,22 @@ class _Window:
     used: dict[WorknodeId, Amounts] | None = None
     #: No run in the totals is older, so none leaves them before `since_ms` has reached this.
     oldest_ms: int = -1
+    #: The payers that had not arrived here when their children's runs were added.
+    missing: set[WorknodeId] = field(factory=set)
 
     def start_ms(self, now_ms: int) -> int:
         return -1 if self.period_s is None else max(-1, now_ms - 1_000 * self.period_s)
 
     def _subtrees(
-        self, store: Store, node: WorknodeId | None, scope: WorknodeId | None
+        self, store: Store, scope: WorknodeId | None, payer: WorknodeId | None, *, is_own: bool
     ) -> list[WorknodeId]:
-        """Return the totals that count the runs of the task *node*, whose parent is *scope*."""
+        """Return the totals that count the runs of a task, which *is_own* if it is `task`."""
+        if payer is not None:
+            self.missing.update(it for it in with_payers(store, payer) if not store.exists(it))
+        above = counting_items(store, scope, payer)
         if self.task is None:
-            above = [] if scope is None else lineage(store, scope)
             return [item for item in above if not is_task(store, item)]
-        is_inside = node == self.task or (scope is not None and is_within(store, scope, self.task))
-        return [self.task] if is_inside else []
+        return [self.task] if is_own or self.task in above else []
 
     def _add(self, subtrees: list[WorknodeId], amounts: Iterable[int], sign: int) -> None:
         if self.used is None:
@@ -322,22 +361,22 @@ class _Window:
 
     def add_runs(self, store: Store, runs: Iterable[Spent], sign: int) -> None:
         """Add or subtract *runs*. Their ancestors are looked up once for each parent."""
-        groups = defaultdict[tuple[bool, WorknodeId | None], list[tuple[int, ...]]](list)
+        groups = defaultdict[_Group, list[tuple[int, ...]]](list)
         for run in runs if self.used is not None else ():
             if run.at_ms > self.since_ms:
                 self.oldest_ms = min(self.oldest_ms, run.at_ms)
                 is_estimated = run.is_unpriced and run.estimated_micros is not None
                 estimate = run.estimated_micros or 0, is_estimated
                 amounts = 1, run.tokens, run.cost_micros, run.is_unpriced, *estimate
-                groups[run.task == self.task, run.scope].append(amounts)
-        for (is_own, scope), rows in groups.items():
-            subtrees = self._subtrees(store, self.task if is_own else None, scope)
+                groups[run.scope, run.payer, run.task == self.task].append(amounts)
+        for (scope, payer, is_own), rows in groups.items():
+            subtrees = self._subtrees(store, scope, payer, is_own=is_own)
             self._add(subtrees, map(sum, zip(*rows, strict=True)), sign)
 
     def add_period(self, index: Index, after_ms: int, until_ms: int, sign: int) -> None:
         store = index.node.replica.store
-        for scope, is_own, *amounts in index.rows(_SUMS, self.task, after_ms, until_ms):
-            self._add(self._subtrees(store, self.task if is_own else None, scope), amounts, sign)
+        for scope, payer, is_own, *amounts in index.rows(_SUMS, self.task, after_ms, until_ms):
+            self._add(self._subtrees(store, scope, payer, is_own=is_own), amounts, sign)
 
 
 class _Ledger:
@@ -430,9 +469,8 @@ class _Ledger:
         used = used.plus(PrunedSpending.of(node).used(subtree, since_ms))
         if not budget.is_hard:
             return Spending(subtree, budget, used)
-        more = [
-            it for it in unlogged(node, since_ms) if is_within(node.replica.store, it.task, subtree)
-        ]
+        store = node.replica.store
+        more = [it for it in unlogged(node, since_ms) if subtree in charged_items(store, it.task)]
         used = used._replace(
             tokens=used.tokens + sum(it.tokens for it in more),
             estimated_micros=used.estimated_micros + sum(it.cost_micros for it in more),
@@ -460,6 +498,8 @@ class _Ledger:
         if self._generation != index.generation:
             self._generation = index.generation
             self._invalidate()
+        if window.missing and any(map(index.node.replica.store.exists, window.missing)):
+            self._invalidate()
         if window.used is None:
             window.used = {}
             window.since_ms = since_ms
@@ -477,13 +517,15 @@ class _Ledger:
         self._calm.clear()
         for window in self._windows.values():
             window.used = None
+            window.missing.clear()
 
     def _observe_place(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         if previous is None or previous.scope == item.scope:
             return
-        tree = self._index.node.replica.store.tree
+        store = self._index.node.replica.store
+        tree = store.tree
         # An archived task counts where it was, so its spending moves with its former parent.
-        if tree.family(node) or tree.family(TRASH):
+        if tree.family(node) or tree.family(TRASH) or any(members_below(store, [node])):
             self._invalidate()
 
     def _observe_runs(self, changes: list[SpentChange]) -> None:
@@ -492,8 +534,12 @@ class _Ledger:
         new = [run for change in changes if change.old != change.new for run in change.new]
         if self._calm:
             self._calm.difference_update(run.task for run in chain(old, new))
-            for parent in {run.scope for run in chain(old, new) if run.scope}:
-                self._calm.difference_update(lineage(store, parent))
+            for scope, payer in {(run.scope, run.payer) for run in chain(old, new)}:
+                self._calm.difference_update(counting_items(store, scope, payer))
+        for change in changes:
+            # Machines that were apart have each created a keyed child, for different callers.
+            if change.old and change.new and change.old[0].payer != change.new[0].payer:
+                self._invalidate()
         for window in self._windows.values():
             window.add_runs(store, old, -1)
             window.add_runs(store, new, 1)

@@ -36,6 +36,7 @@ from mesh.operations.context import Context
 from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.outputs import files
+from mesh.worknode.outputs.discarded_files import repetition_writes
 from mesh.worknode.outputs.files import (
     FILE_BYTES_MAX,
     ROLE_DEFAULT,
@@ -245,7 +246,7 @@ async def _publish(
             file_id, writes = record_writes(node, new, digest, size, _backdate_ms(context, new))
         else:
             file_id = existing.id
-            writes = []
+            writes = repetition_writes(node.replica.store, existing, node.node_key)
             if new.is_pinned and not existing.is_pinned:
                 writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
             if node.node_key not in existing.holders:

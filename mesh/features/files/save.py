@@ -17,7 +17,9 @@ from mesh.features.files.storage import FileStorage
 from mesh.operations.context import Context
 from mesh.storage.blobs import BlobStore, has_content
 from mesh.worknode.lookup.names import short_id
+from mesh.worknode.outputs.discarded_files import is_discarded
 from mesh.worknode.outputs.files import FileRecord
+from mesh.worknode.resumption.parts import address_of
 
 
 def local_path(context: Context, text: str) -> Path:
@@ -49,7 +51,8 @@ async def save_all(
     """
     Save the files of *task* in *folder*, and other tasks' files in subfolders named by id.
 
-    If files have the same name, the newest keeps it and the others get their id as a prefix.
+    If files have the same name, the newest keeps it and the others get their id as a prefix. The
+    file of a discarded run never keeps its name.
 
     Raises:
         LocalError: At least one file was not saved. All are tried, and the first error is reported.
@@ -58,11 +61,13 @@ async def save_all(
     for record in reversed(records):
         replica = context.node.replica
         name = safe_file_name(record.name)
-        directory = folder if record.owner == task else folder / short_id(replica, record.owner)
-        is_taken = directory / name in targets
-        targets[directory / (f"{short_id(replica, record.id)}-{name}" if is_taken else name)] = (
-            record
-        )
+        owner = record.owner if record.owner == task else address_of(replica.store, record.owner)
+        directory = folder if owner == task else folder / short_id(replica, owner)
+        if is_discarded(replica, record):
+            name = f"discarded-{short_id(replica, record.id)}-{name}"
+        elif directory / name in targets:
+            name = f"{short_id(replica, record.id)}-{name}"
+        targets[directory / name] = record
     saved = {}
     errors = []
     for target, record in reversed(targets.items()):

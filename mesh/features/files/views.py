@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Final, Literal, TypedDict
+from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import NodeKey
 from mesh.core.errors import NotFound
@@ -13,7 +13,8 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lookup.names import short_id
-from mesh.worknode.outputs.files import FileRecord, file_record
+from mesh.worknode.outputs.discarded_files import is_discarded
+from mesh.worknode.outputs.files import INTERNAL_ROLES, FileRecord, file_record
 from mesh.worknode.syntax.text import id_text, iso
 
 _HASH: Final = re.compile(r"[0-9a-f]{64}")
@@ -38,6 +39,8 @@ class FileView(TypedDict):
     local: bool
     by: str
     at: str
+    #: Present if the task's result is not built on the run that has attached it.
+    discarded: NotRequired[bool]
 
 
 def file_view(context: Context, record: FileRecord) -> FileView:
@@ -45,7 +48,7 @@ def file_view(context: Context, record: FileRecord) -> FileView:
     views = context.views()
     live = is_live(node, record)
     expires = expires_ms(node, record)
-    return {
+    view: FileView = {
         "id": id_text(record.id),
         "short": short_id(node.replica, record.id),
         "task": id_text(record.owner),
@@ -63,6 +66,9 @@ def file_view(context: Context, record: FileRecord) -> FileView:
         "by": views.author_name(record.author),
         "at": iso(record.created_ms),
     }
+    if record.role not in INTERNAL_ROLES and is_discarded(node.replica, record):
+        view["discarded"] = True
+    return view
 
 
 def holders(node: Node, record: FileRecord) -> list[NodeKey]:

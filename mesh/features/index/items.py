@@ -30,6 +30,7 @@ from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.worknode.backlog.task import Row, row_of
 from mesh.worknode.items.schema import Kind
+from mesh.worknode.items.task_families import payer_of
 from mesh.worknode.items.view import Views, kind_of, status_of
 from mesh.worknode.lifecycle.delivery import LAND, LANDED, PULL_RECORD
 from mesh.worknode.lifecycle.duplicates import Duplication, duplication
@@ -148,6 +149,7 @@ class TaskRuns(NamedTuple):
     scope: WorknodeId | None
     address: WorknodeId | None
     runs: list[RunFacts]
+    payer: WorknodeId | None = None
 
 
 @define
@@ -181,6 +183,8 @@ class Item:
     state: State = State.OTHER
     #: For a part of a restarted task: the task, to which the part's runs belong.
     address: WorknodeId | None = None
+    #: For a child or a hook with runs: the task to which those are charged.
+    payer: WorknodeId | None = None
     #: Whether the rows of its parts have more of its runs.
     has_parts: bool = False
     #: Whether it is an open routine task.
@@ -211,7 +215,7 @@ class Item:
 
     @property
     def task_runs(self) -> TaskRuns:
-        return TaskRuns(self.scope, self.address, self.runs)
+        return TaskRuns(self.scope, self.address, self.runs, self.payer)
 
     def actor(self, author: NodeKey, session: bytes) -> int:
         """Return the position of an agent (node key and session) in `actors`, adding it if new."""
@@ -290,7 +294,7 @@ class ItemReader:
     def held_runs(self, task: WorknodeId, parent: WorknodeId) -> TaskRuns:
         """Return the runs of a held task. Their actors and fates mean nothing."""
         runs = [self._run(0, task, run, Fate.PENDING) for run in self._handlers_runs(task)]
-        return TaskRuns(parent, None, runs)
+        return TaskRuns(parent, None, runs, payer_of(self._replica.store, task) if runs else None)
 
     def runs_alone(self, node: WorknodeId) -> TaskRuns:
         """Return `Item.task_runs` of any item, at a part of the cost. It is like `held_runs`."""
@@ -302,7 +306,7 @@ class ItemReader:
             return TaskRuns(scope, None, [])
         part = part_of(store, node)
         runs = [self._run(0, node, run, Fate.PENDING) for run in self._handlers_runs(node)]
-        return TaskRuns(scope, None if part is None else part.address, runs)
+        return TaskRuns(scope, None if part is None else part.address, runs, payer_of(store, node))
 
     def _handlers_runs(self, task: WorknodeId) -> list[Run]:
         """Return a task's runs, except those that have only passed on the result of a part."""
@@ -366,6 +370,7 @@ class ItemReader:
             self._run(self._actor(item, run.claim), task, run, self._fate(item, task, row, run))
             for run in self._handlers_runs(task)
         ]
+        item.payer = payer_of(store, task) if item.runs else None
         state = store.task_state(task)
         item.duplication = self._duplication(task, row)
         if (result := state.result) is not None:

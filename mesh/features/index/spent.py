@@ -23,6 +23,7 @@ TABLE: Final = """
         number INTEGER,
         scope BLOB,  -- the task's parent, or the one that it had before it was archived
         address BLOB,  -- for a part: the task to which its runs belong
+        payer BLOB,  -- for a child or a hook, and what lies below one: the task that it works for
         tokens INTEGER,
         cost INTEGER,
         unpriced INTEGER,
@@ -43,6 +44,7 @@ class Spent(NamedTuple):
     number: int
     scope: WorknodeId | None
     address: WorknodeId | None
+    payer: WorknodeId | None
     tokens: int
     cost_micros: int
     is_unpriced: bool
@@ -100,6 +102,7 @@ def _row(task: WorknodeId, number: int, runs: TaskRuns, run: RunFacts) -> Spent:
         number=number,
         scope=runs.scope,
         address=runs.address,
+        payer=runs.payer,
         tokens=min(used.tokens or 0, INT_MAX),
         cost_micros=used.cost_micros or 0,
         # A coding agent that was killed, or that reports nothing, has cost something too.

@@ -26,6 +26,7 @@ from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
 from mesh.worknode.decisions.approval import verdicts_required_by
 from mesh.worknode.items.predicate import Predicate
+from mesh.worknode.items.task_families import gates_for
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.delivery import OVERRIDE, Verdict
@@ -93,7 +94,7 @@ def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
     """
     store = context.node.replica.store
     is_exempt = checked_task(store, task_id) or part_of(store, task_id)
-    gates = [] if is_exempt else gates_over(store, task_id)
+    gates = [] if is_exempt else gates_for(store, task_id)
     if not any(gate.rules.get("where") for gate in gates):
         return gates
     return matching(context, gates, context.view(task_id))

@@ -30,7 +30,8 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.items.declared import limits_over
+from mesh.worknode.items.declared import handler_of, limits_over
+from mesh.worknode.items.task_families import charged_through, limits_of_callers
 from mesh.worknode.lifecycle.gates import checked_task, lineage
 from mesh.worknode.state.store import Store
 from mesh.worknode.state.task_state import LOST
@@ -42,7 +43,7 @@ RATE: Final = (NS_PLAN, "_rate")
 _EMPTY_WINDOWS_MAX: Final = 64
 #: Stands for the tasks of pruned runs.
 _PRUNED: Final = WorknodeId(b"")
-_RECENT: Final = "SELECT task, scope, at_ms FROM spent WHERE at_ms > ?"
+_RECENT: Final = "SELECT task, scope, payer, at_ms FROM spent WHERE at_ms > ?"
 
 
 class Rate(NamedTuple):
@@ -72,8 +73,16 @@ def stored_rate(store: Store, subtree: WorknodeId, register: tuple[int, str]) ->
 
 
 def rates_on(store: Store, item: WorknodeId) -> list[Rate]:
-    """Return the rates of an item and its ancestors, nearest first."""
-    return limits_over(store, item, rate_of)
+    """Return the rates of an item and its ancestors, nearest first, and then its callers'."""
+    own = limits_over(store, item, rate_of)
+    if not (handler_of(store, item) and (of_callers := limits_of_callers(store, item, rate_of))):
+        return own
+    return [*own, *(rate for rate in of_callers if rate.swarm is None)]
+
+
+def _through_payer(store: Store, task: WorknodeId, payer: WorknodeId | None) -> list[WorknodeId]:
+    """The swarm that `task.map` names has a rate of its own, so this is only for an app's tasks."""
+    return charged_through(store, payer) if payer and handler_of(store, task) else []
 
 
 @define(eq=False)
@@ -221,7 +230,9 @@ class Starts:
             heappush(self._rooms_ms, window.room_at_ms)
         return window
 
-    def _recent(self, index: Index, rate: Rate) -> list[tuple[WorknodeId, WorknodeId | None, int]]:
+    def _recent(
+        self, index: Index, rate: Rate
+    ) -> list[tuple[WorknodeId, WorknodeId | None, WorknodeId | None, int]]:
         # The index dates a run from its last report. That errs on the safe side, for one period,
         # and saves reading every finished task from disk.
         return index.rows(_RECENT, max(-1, self.node.now().wall_ms - 1_000 * rate.period_s))
@@ -239,7 +250,7 @@ class Starts:
         if windows is None or (windows.rate, windows.generation) != (rate, index.generation):
             windows = _TenantWindows(rate, index.generation)
             store = self.node.replica.store
-            for task, scope, at_ms in self._recent(index, rate):
+            for task, scope, _, at_ms in self._recent(index, rate):
                 if scope is not None and (window := windows.above(lineage(store, scope))):
                     window.add(task, at_ms)
             self._of_tenants[rate.subtree] = windows
@@ -248,8 +259,10 @@ class Starts:
 
     def _read(self, index: Index, rate: Rate) -> _Window:
         window = _Window(rate, index.generation)
-        for task, scope, at_ms in self._recent(index, rate):
-            if window.contains(self.node.replica.store, task, scope):
+        store = self.node.replica.store
+        for task, scope, payer, at_ms in self._recent(index, rate):
+            is_inside = window.contains(store, task, scope)
+            if is_inside or rate.subtree in _through_payer(store, task, payer):
                 window.add(task, at_ms)
         # Over the years, most rates are those of finished batches.
         for other in self._windows.values():
@@ -261,9 +274,11 @@ class Starts:
         return window
 
     def _observe(self, changes: list[SpentChange]) -> None:
-        for task, scope, _, _ in changes:
-            above = [] if scope is None else lineage(self.node.replica.store, scope)
-            own = map(self._windows.get, (task, *above))
+        store = self.node.replica.store
+        for task, scope, _, new in changes:
+            above = [] if scope is None else lineage(store, scope)
+            of_payer = _through_payer(store, task, new[0].payer) if new and self._windows else ()
+            own = map(self._windows.get, (task, *above, *of_payer))
             of_tenants = (windows.above(above) for windows in self._of_tenants.values())
             for window in filter(None, (*own, *of_tenants)):
                 window.replace(task, _starts_ms(self.node, task))

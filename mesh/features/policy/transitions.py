@@ -46,6 +46,7 @@ from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.operations.context import Context
 from mesh.worknode.decisions import stops
+from mesh.worknode.items.task_families import gates_for
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
 from mesh.worknode.lifecycle.gates import checked_task, gates_at, gates_over, lineage
@@ -153,7 +154,7 @@ def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Wri
     edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
     if not edits:
         return
-    gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
+    gates = [gate for gate in gates_for(replica.store, task_id) if gate.rules.get("where")]
     if not gates or not _is_open(context, task_id):
         return
     before = gates_of(context, task_id)

@@ -118,7 +118,7 @@ async def note(context: Context, args: WorkerNoteArgs) -> None:
         raise Conflict(
             f"attempt {attempt} at task {short} is not this node's", hint=f"see: mesh show {short}"
         )
-    if kind == "error":
+    if kind in {"error", "unfit"}:
         writes = end_writes(context, task, kind, attempt, args["text"].strip())
         if writes and (replica.author, attempt) not in recorded_ends(replica, task):
             await context.submit(writes)

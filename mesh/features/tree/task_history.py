@@ -16,7 +16,7 @@ from mesh.features.index.usage_sums import usage_below
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.rates import RateView, rate_views
 from mesh.operations.context import Context
-from mesh.replica.replica import Replica
+from mesh.worknode.items.task_families import members_below
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.state.record import CLAIMABLE
@@ -32,6 +32,8 @@ _SCANNED_PER_READ: Final = 50
 class Costs(TypedDict):
     """
     The tokens and money that agents spent on a subtree, and the budgets that apply to it.
+
+    A task's `usage` includes that of its children and its `on_failure`.
 
     `usage` is None for a subtree of over `SUMMED_WORKNODES_MAX` items in three cases: below a task,
     in a short answer, and while the search index is not built.
@@ -71,13 +73,13 @@ async def _usage(context: Context, root: WorknodeId, *, may_wait: bool) -> Usage
     rows = index.last_key if index.is_open else 0
     few = min(SUMMED_WORKNODES_MAX, max(FEW_WORKNODES, rows // _SCANNED_PER_READ))
     if subtree := subtree_within(node.replica.store, root, few):
-        return _added_up(node.replica, subtree)
+        return _added_up(context, subtree, root)
     # Workers show tasks, and programs ask briefly for an item's id. Neither should wait for a sum.
     is_wanted = may_wait or not (context.is_short or kind_of(node.replica.store, root) in CLAIMABLE)
     if is_wanted and index.exists and await ready_index(node):
         return (await usage_below(index, root)).total()
     if subtree := subtree_within(node.replica.store, root, SUMMED_WORKNODES_MAX):
-        return _added_up(node.replica, subtree)
+        return _added_up(context, subtree, root)
     if may_wait:
         return (await usage_below(await current_index(node), root)).total()
     if is_wanted:
@@ -85,7 +87,11 @@ async def _usage(context: Context, root: WorknodeId, *, may_wait: bool) -> Usage
     return None
 
 
-def _added_up(replica: Replica, items: list[WorknodeId]) -> Usage:
+def _added_up(context: Context, items: list[WorknodeId], root: WorknodeId) -> Usage:
+    """Add up the subtree of *root*, and for a task also its family."""
+    replica = context.node.replica
+    if not context.is_short and kind_of(replica.store, root) in CLAIMABLE:
+        items = [*items, *filter(context.can_see, members_below(replica.store, items))]
     return total_usage(run for item in items for run in counted_runs(replica, item))
 
 

@@ -19,6 +19,7 @@ from mesh.worknode.decisions.stops import (
     OFFER,
     PAUSES,
 )
+from mesh.worknode.items.task_families import callers_of
 from mesh.worknode.lifecycle.gates import VALIDATE
 from mesh.worknode.lookup.names import ancestors_of
 
@@ -31,6 +32,8 @@ _MISSES_MAX: Final = 64
 _SORTED_MAX: Final = 1_024
 #: A paused tenant rests this long, unless it is resumed earlier.
 _PAUSED_REST_MS: Final = 3_600_000
+#: Names the tasks that inherit the same obstacles: by their parent, and then their callers.
+type _Heirs = tuple[WorknodeId | None, ...]
 
 
 class Shortcuts(NamedTuple):
@@ -84,7 +87,7 @@ class Search:
         full = self._tasks.slots.full(with_promised=True)
         is_unwanted = cache(partial(self._is_unwanted, full, under, shortcuts.is_barred))
         # Thousands of tasks may share a parent, so decide what they inherit once.
-        blocked: dict[WorknodeId | None, bool] = {}
+        blocked: dict[_Heirs, bool] = {}
 
         def is_offered(rank: Ranked) -> bool:
             return self._can_start(rank[1], now_ms, blocked) and (wanted is None or wanted(rank[1]))
@@ -123,9 +126,7 @@ class Search:
             return sorted((urgency, task) for (name, urgency), task in places if name in named)
         return lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last)
 
-    def _can_start(
-        self, node: WorknodeId, now_ms: int, blocked: dict[WorknodeId | None, bool]
-    ) -> bool:
+    def _can_start(self, node: WorknodeId, now_ms: int, blocked: dict[_Heirs, bool]) -> bool:
         """
         Check the conditions that a task's place in the order does not reflect.
 
@@ -141,8 +142,9 @@ class Search:
             return False
         if row.is_hook:
             return self._tasks.waits.obstacle(node, now_ms) is None
-        if (is_blocked := blocked.get(row.parent)) is None:
-            is_blocked = blocked[row.parent] = self._blocks_children(node, now_ms)
+        heirs = row.parent, *(callers_of(self._tasks.store, node) if self._tasks.paused else ())
+        if (is_blocked := blocked.get(heirs)) is None:
+            is_blocked = blocked[heirs] = self._blocks_children(node, now_ms)
         # Neither a check nor a task that an ancestor waits for need wait with its siblings.
         if is_blocked and (
             row.blocks or self._tasks.links.dependants.get(node) or VALIDATE in row.skills

@@ -16,6 +16,7 @@ from mesh.worknode.decisions.stops import (
     PAUSES,
     Barrier,
 )
+from mesh.worknode.items.task_families import callers_of
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.obstacles import (
     Obstacle,
@@ -138,9 +139,10 @@ class Waits:
         stopped = self._tasks.indexed_barrier(node, OFFER)
         paused = stopped.item if stopped and isinstance(stopped.stop, PAUSES) else None
         cancelled = stopped.item if stopped and stopped.rule.stage is Stage.CANCELLED else None
-        if paused == node:
-            return Obstacle(WaitReason.PAUSED, "is paused")
-        for ancestor in ancestors_of(self._tasks.store, node):
+        ancestors = ancestors_of(self._tasks.store, node)
+        if paused is not None and paused not in ancestors:
+            return _pause_obstacle(node, paused)
+        for ancestor in ancestors:
             if (row := self._tasks.row(ancestor)) is None:
                 continue
             if obstacle := inherited_obstacle(
@@ -185,10 +187,19 @@ class Waits:
         row, tenant = self._rows[task], self._rows.get(queued.tenant)
         if row.claimed_hlc or row.trigger or tenant is None:
             return None
+        if self._tasks.paused and callers_of(self._tasks.store, task):
+            return None
         is_held = tenant.stops or tenant.not_before_ms or tenant.is_shelved or tenant.trigger
         if is_held or tenant.status == CANCELLED or self._tasks.links.indexed_needs(queued.tenant):
             return None
         return None if queued.tenant in self._tasks.slots.full() else queued.line.swarm
+
+
+def _pause_obstacle(task: WorknodeId, paused: WorknodeId) -> Obstacle:
+    """Name a pause that is not an ancestor's."""
+    if paused == task:
+        return Obstacle(WaitReason.PAUSED, "is paused")
+    return Obstacle(WaitReason.PAUSED, "is paused with its caller, by the pause of", (paused,))
 
 
 def landing_obstacle(task: WorknodeId, stopped: Barrier) -> Obstacle:

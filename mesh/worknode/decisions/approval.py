@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.cells import Dot
+from mesh.worknode.items.task_families import gates_for
 from mesh.worknode.lifecycle.delivery import ATTESTED, REVIEWED, Verdict
-from mesh.worknode.lifecycle.gates import Gate, checked_task, gates_over
+from mesh.worknode.lifecycle.gates import Gate, checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.resumption.parts import part_of
 from mesh.worknode.state.record import Worknode
@@ -45,7 +46,7 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
         return None
     gates = [
         gate
-        for gate in gates_over(store, task_id, at_hlc=completion[0])
+        for gate in gates_for(store, task_id, at_hlc=completion[0])
         if gate.rules.get("enforced")
         and gate.hlc < completion[0]
         and not all(delivery and name in delivery.approvals for name in verdicts_required_by(gate))

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Final
 
 from capability.ops import NS_WORK, OP_RELEASE
-from crdt.cells import LOG, dot_entry
+from crdt.cells import LOG, DotCell, dot_entry
 from crdt.hlc import milliseconds
 from mesh.worknode.lifecycle.review_claims import review_claims, signed_values
 from mesh.worknode.state.record import Worknode
@@ -22,6 +22,8 @@ _RACE_MS: Final = 2_000
 #: The log of why a task's runs have ended, and the cause of a claim that a split has overtaken.
 RUN_ENDS: Final = "_reruns"
 SPLIT: Final = "split"
+#: The cause of a run whose worker's code or rights did not fit the task.
+UNFIT: Final = "unfit"
 
 
 class Duplication(StrEnum):
@@ -49,7 +51,7 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     for claim in runs:
         is_winner = task_state.result is not None and claim.attempt == task_state.result.attempt
         has_lost = outcomes[claim.at] == LOST or (outcomes[claim.at] == COMPLETED and not is_winner)
-        if has_lost and claim.at not in task_state.late and _has_started(record, task_state, claim):
+        if has_lost and claim.at not in task_state.late and has_started(record, task_state, claim):
             return Duplication.CLAIMED_TWICE
     is_taken_over = any(outcomes[claim.at] == TAKEN_OVER for claim in runs)
     return Duplication.TAKEN_OVER if is_taken_over else None
@@ -77,7 +79,13 @@ def was_given_back(record: Worknode, task_state: TaskState, claim: Step) -> bool
     return any((author, text) == given_back for author, _, text in ends)
 
 
-def _has_started(record: Worknode, task_state: TaskState, claim: Step) -> bool:
+def was_left_by_unfit(record: Worknode) -> bool:
+    ends = record.cells.get((NS_WORK, RUN_ENDS, LOG))
+    texts = (text for _, text in ends.dots.values()) if isinstance(ends, DotCell) else ()
+    return any(str(text).startswith(UNFIT) for text in texts)
+
+
+def has_started(record: Worknode, task_state: TaskState, claim: Step) -> bool:
     """Whether work has probably begun under a lost claim."""
     return not was_given_back(record, task_state, claim) and _lasted_ms(record, claim) > _RACE_MS
 

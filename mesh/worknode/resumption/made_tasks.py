@@ -27,6 +27,7 @@ _MAPPED: Final = "_mapped:"
 _MADE_BY: Final = "_made_by"
 #: On every child: its maker as text, which keeps nothing from a pruning.
 _MAKER: Final = "_maker"
+MAKER_CELL: Final = (NS_PLAIN, _MAKER, REGISTER)
 #: A task with the program's own key that a map has waited for. Others may wait for it too.
 _AWAITED: Final = "_awaited:"
 #: Set with the first child, so that other tasks need not be searched for any.

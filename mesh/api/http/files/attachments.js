@@ -17,7 +17,7 @@ export const isAttachment = ({ role }) => !['log', 'patch', 'check', 'bundle'].i
 export const attachments = (task, files) => [
   files.length === 0 && h('p.none', {}, 'No files are attached.'),
   files.toReversed().map((file, index) => h('div.file', { 'data-key': file.id },
-    h('div.file-title', {}, h('code', {}, file.name), h('span.meta', {}, `${bytes(file.size)}, ${file.by}, `, time(file.at)),
+    h('div.file-title', {}, h('code', {}, file.name), h('span.meta', {}, `${file.discarded ? 'of a discarded run, ' : ''}${bytes(file.size)}, ${file.by}, `, time(file.at)),
       file.state === 'available'
         ? button('', 'downloadFile', 'Download', { file: file.id, name: file.name }, { 'aria-label': `Download ${file.name}` })
         : h('span.meta', {}, file.state)),

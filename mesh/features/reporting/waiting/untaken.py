@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
+from crdt.hlc import milliseconds
 from mesh.features.agents.assignment import assignees
+from mesh.features.agents.run_ends import recorded_ends
+from mesh.features.agents.usage import is_counted, runs_of
 from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
 from mesh.features.reporting.waiting.projects import linked_project
@@ -14,12 +18,15 @@ from mesh.features.splits.when_apart import absences
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.duplicates import UNFIT
 from mesh.worknode.lifecycle.gates import checked_task, lineage
 from mesh.worknode.lifecycle.obstacles import WaitReason
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.outputs.files import FileRecord
 from mesh.worknode.state.store import Store
 
+#: A task that only unfit workers have taken needs a person after this time. A guess.
+UNFIT_MS: Final = 600_000
 #: By code: the heading of the list, and the next step.
 UNTAKEN: Final = {
     "assigned": (
@@ -31,6 +38,10 @@ UNTAKEN: Final = {
     "file_away": (
         "waiting for an attached file",
         "start that machine, or do without it: mesh file delete FILE",
+    ),
+    "unfit": (
+        "left by workers whose code or rights do not fit",
+        "start a worker that has that code or right; see: mesh show {task}",
     ),
     "no_worker": ("waiting for a worker", "in a clone that is set up, run: mesh work"),
 }
@@ -74,6 +85,24 @@ def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | Non
     is_stray = all(kind_of(store, item) != "project" for item in above) and not names
     why = f"no running worker takes it: it {first.why}"
     return Untaken("outside", why, is_stray and _is_linked(replica, first.on[0]))
+
+
+def unfit(context: Context, task: WorknodeId) -> Untaken | None:
+    """Return why the worker of a task's last run has left it to others, if it has."""
+    replica = context.node.replica
+    if task not in context.node.tasks.at_risk:
+        return None
+    claims = replica.store.task_state(task).claims
+    ends = recorded_ends(replica, task)
+    raced = {it.claim for it in runs_of(replica, task) if not is_counted(replica, task, it)}
+    begun = (run for run, claim in claims.items() if claim not in raced)
+    latest_first = sorted(begun, key=lambda run: claims[run].hlc, reverse=True)
+    runs = list(takewhile(lambda run: run in ends and ends[run].cause == UNFIT, latest_first))
+    if not runs:
+        return None
+    waited_ms = context.node.now().wall_ms - milliseconds(claims[runs[-1]].hlc)
+    why = f"a worker has left it to others: {ends[runs[0]].detail}"
+    return Untaken("unfit", why, needs_person=waited_ms > UNFIT_MS)
 
 
 def swarm_of(store: Store, task: WorknodeId) -> WorknodeId | None:

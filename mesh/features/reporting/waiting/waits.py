@@ -37,6 +37,7 @@ from mesh.features.reporting.waiting.untaken import (
     Untaken,
     file_away,
     restart_hint,
+    unfit,
     unserved_swarm,
     untaken,
 )
@@ -49,7 +50,7 @@ from mesh.features.runs.takers import Takers
 from mesh.features.splits import host_lists
 from mesh.features.splits.majority import works_in
 from mesh.features.splits.when_apart import absences, apart_obstacle, heard_hosts, remedy
-from mesh.features.tasks.batches.mapped_tasks import has_undone_child
+from mesh.features.tasks.batches.mapped_tasks import has_undone_child, open_children
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.claiming.hard_budgets import whole_limits
@@ -131,6 +132,10 @@ KINDS: Final = {
         "see mesh show {task}, and keep one version: mesh edit {task} --set FIELD=TEXT",
     ),
     "locked": ("waiting for a lock", "mesh why {task}"),
+    "behind_budget": (
+        "exempt from a budget, but behind a task that waits for it",
+        "raise that budget, or cancel the task that holds the lock; see: mesh why {task}",
+    ),
     "ending": ("waiting for what is left of an ended task", "mesh why {task}"),
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
@@ -410,7 +415,8 @@ class Waits:
 
     def _why_untaken(self, task: WorknodeId) -> Untaken | None:
         away = filter(None, map(self._file_away, lineage(self._replica.store, task)))
-        return next(away, None) or untaken(self._context, self._takers, task)
+        found = next(away, None) or unfit(self._context, task)
+        return found or untaken(self._context, self._takers, task)
 
     def _untaken(self, task: WorknodeId) -> Found | None:
         special = self._special(task)
@@ -495,7 +501,9 @@ class Waits:
             rest = node.tasks.rest_of(row.hook_of, now_ms)
             other = row.hook_of if rest is not None and rest.kind is not Left.HOOK else other
         if (rest := node.tasks.rest_of(other, now_ms)) is None:
-            return self._own("locked", task, why, needs_person=False)
+            return self._behind_budget(task, other, why) or self._own(
+                "locked", task, why, needs_person=False
+            )
         short = short_id(self._replica, other)
         why = f"{why}; task {short} has ended, but {describe_rest(self._replica, rest)}"
         ending = node.tasks.ending(other, now_ms)
@@ -503,6 +511,26 @@ class Waits:
         since_ms = ending.at_ms if ending else ended.ended_ms if ended else now_ms
         is_lasting = now_ms - since_ms > LASTING_MS
         return self._own("ending", task, why, needs_person=is_lasting, since=iso(since_ms))
+
+    def _behind_budget(self, task: WorknodeId, holder: WorknodeId, why: str) -> Found | None:
+        """
+        Explain an exempt task whose lock is held by a task that waits for a budget.
+
+        It keeps its place, or a refund could overtake its sale. So only a person can help.
+        """
+        context = self._context
+        if not ((row := context.node.tasks.row(task)) and row.is_tenant_exempt):
+            return None
+        holder = context.node.tasks.current(holder)
+        for waiting in (holder, *open_children(context, holder)[:1]):
+            over = over_budget(context, waiting)
+            if over and not context.node.tasks.current_claim(waiting):
+                if not spending_on(context.node, over.on[0])[0].is_exhausted:
+                    continue
+                short = short_id(self._replica, waiting)
+                why = f"{why}; task {short} {describe_obstacle(self._replica, over)}"
+                return self._own("behind_budget", task, why)
+        return None
 
     def _obstructed(self, task: WorknodeId, stage: Stage | None, obstacle: Obstacle) -> Found:
         why = f"it {describe_obstacle(self._replica, obstacle)}"

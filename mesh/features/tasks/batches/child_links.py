@@ -1,16 +1,20 @@
-"""What protects the `once` calls of a task's children, when the task makes those again."""
+"""The links from a task's children to it, for their limits and for their `once` calls."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import Any
 
 from capability.ids import WorknodeId
 from mesh.core.errors import Denied
+from mesh.core.step_keys import is_derived_key
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.items.task_families import caller_writes
 from mesh.worknode.resumption.made_tasks import known_maker, link_write, linked_maker, maker_write
 from mesh.worknode.resumption.parts import address_of
+from mesh.worknode.syntax.text import id_bytes
 from mesh.worknode.tickets import once
 from mesh.worknode.tickets.counterparts import Counterparts, derived_tasks
 from mesh.worknode.tickets.lost_tickets import loss_for
@@ -21,6 +25,23 @@ async def name_maker(context: Context, maker: WorknodeId, children: Iterable[Wor
     store = context.node.replica.store
     unnamed = (it for it in children if store.exists(it) and known_maker(store, it) is None)
     if writes := [maker_write(child, maker) for child in unnamed]:
+        with suppress(Denied):
+            await context.submit(writes)
+
+
+async def name_caller(
+    context: Context, caller: WorknodeId | None, keyed: Iterable[tuple[Any, str | None]]
+) -> None:
+    """Name the *caller* on each created or found task with a key of the program's own."""
+    store = context.node.replica.store
+    writes = [
+        write
+        for task, key in keyed
+        if (caller or task["existed"]) and key and not is_derived_key(key)
+        if (child := id_bytes(task["id"])) is not None and child != caller
+        for write in caller_writes(store, child, caller, is_new=not task["existed"])
+    ]
+    if writes:
         with suppress(Denied):
             await context.submit(writes)
 

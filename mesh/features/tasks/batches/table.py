@@ -1,18 +1,20 @@
-"""A batch as a table with a row for each task: whole for the export, in pages for the web UI."""
+"""A batch, or a handler's tasks, as a table: whole for the export, in pages for the web UI."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from itertools import chain
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from mesh.core.errors import UsageError
+from mesh.core.errors import NotFound, UsageError
 from mesh.core.json_values import value_or_text
 from mesh.features.agents.claim_views import failure_reason
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.index.tallies import cost_micros
 from mesh.features.query import export as tree_export
 from mesh.features.tasks.batches import batches, table_formats
@@ -21,8 +23,10 @@ from mesh.operations.args import BatchPageArgs, ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.operations.timeslice import query_slices
+from mesh.worknode.items.task_families import members_below, parts_of
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
+from mesh.worknode.resumption.parts import part_of
 from mesh.worknode.swarms.inputs import input_of, input_preview
 from mesh.worknode.syntax.redaction import redacted
 from mesh.worknode.syntax.text import id_text
@@ -104,7 +108,7 @@ def _page_row(context: Context, index: Index, task: WorknodeId, stage: Stage | N
         "input": preview(input_preview(replica, task)),
         "result": preview(whole_result(replica, task)[0] if stage is Stage.DONE else None),
         "reason": preview(_reason(context, task, stage)),
-        "cost_usd": _cost_usd(index, task),
+        "cost_usd": _cost_usd(context, index, task),
     }
 
 
@@ -112,26 +116,27 @@ def _reason(context: Context, task: WorknodeId, stage: Stage | None) -> str | No
     return failure_reason(context, task) if stage is Stage.FAILED else None
 
 
-def _cost_usd(index: Index, task: WorknodeId) -> float | None:
-    """Return what all runs of the task have cost, as the report counts it."""
-    micros = cost_micros(index.runs(task))
+def _cost_usd(context: Context, index: Index, task: WorknodeId) -> float | None:
+    """Return what all runs of the task and of its children have cost, as the report counts it."""
+    store = context.node.replica.store
+    members = members_below(store, [task, *parts_of(store, task)])
+    # The index gives the runs of a task's parts with those of the task.
+    tasks = [task, *(it for it in members if part_of(store, it) is None and context.can_see(it))]
+    micros = cost_micros(run for it in tasks for run in index.runs(it))
     return None if micros is None else micros / MICROS_PER_USD
 
 
 async def export(context: Context, args: ExportArgs) -> tree_export.Export:
-    if args["batch"] is None:
+    if args["batch"] is None and args["handler"] is None:
         return await tree_export.export(context, args)
-    if args["format"] == "md":
-        raise UsageError("a batch is a table, not an outline", hint="use --format csv, or jsonl")
-    batch = await batches.find_latest_run(context, context.subtree(args["node"]), args["batch"])
-    count = len(batch.tasks)
+    tasks = await _tasks_of_table(context, args)
+    count = len(tasks)
     if not context.has_listener and count > WORKNODES_MAX:
         raise UsageError(
             f"{count} rows are too many for one response",
             hint="stream them: by mesh export without --json, or with Accept: application/x-ndjson",
         )
-    batch.warn_of_earlier_inputs(context)
-    async with aclosing(_rows(context, batch.tasks)) as rows:
+    async with aclosing(_rows(context, tasks)) as rows:
         is_csv = args["format"] == "csv"
         lines = table_formats.csv_lines(context, rows) if is_csv else table_formats.json_lines(rows)
         async with aclosing(lines):
@@ -145,6 +150,38 @@ async def export(context: Context, args: ExportArgs) -> tree_export.Export:
         return {"count": count, "text": text}
     await tree_export.emit_text(context, text)
     return {"count": count, "text": None}
+
+
+async def _tasks_of_table(context: Context, args: ExportArgs) -> list[WorknodeId]:
+    if args["batch"] is not None and args["handler"] is not None:
+        raise UsageError("--batch and --handler name different tables", hint="use one of them")
+    if args["format"] == "md":
+        what = "a batch is" if args["handler"] is None else "a handler's tasks are"
+        raise UsageError(f"{what} a table, not an outline", hint="use --format csv, or jsonl")
+    top = context.subtree(args["node"])
+    if args["batch"] is None:
+        return await _tasks_of_handler(context, top, args["handler"] or "")
+    batch = await batches.find_latest_run(context, top, args["batch"])
+    batch.warn_of_earlier_inputs(context)
+    return batch.tasks
+
+
+async def _tasks_of_handler(context: Context, top: WorknodeId, name: str) -> list[WorknodeId]:
+    """Return a handler's tasks at and below *top*, the oldest first. A part is no row."""
+    node = context.node
+    slices = query_slices(node)
+    found = []
+    for _, task in chain([(0, top)], await descendants(node, top, TASKS)):
+        row = node.tasks.row(task)
+        if row is not None and row.named_handler == name and name and row.part is None:
+            found.append((row.creation, task))
+        await slices.next()
+    if not found:
+        raise NotFound(
+            f"there is no task of a handler {name!r:.60}",
+            hint="`mesh report` lists the handlers of each app",
+        )
+    return [task for _, task in sorted(found)]
 
 
 async def _rows(context: Context, tasks: list[WorknodeId]) -> AsyncGenerator[table_formats.Row]:
@@ -169,7 +206,7 @@ def _row(context: Context, index: Index, task: WorknodeId) -> table_formats.Row:
         input=value_or_text(input_of(replica, task)),
         result=value_or_text(text) if is_json else text,
         reason=_reason(context, task, stage),
-        cost_usd=_cost_usd(index, task),
+        cost_usd=_cost_usd(context, index, task),
     )
     # Redact before the row is formatted, since an escaped secret would not be recognized.
     return redacted(replica, row)

@@ -2,7 +2,8 @@
 What a hard budget means for one task: whether it may start, and whether others go first.
 
 A coding task that keeps spending is usually stuck, so all of its runs count against it. A Python
-handler's task may rightly live for months, so only `--per-task` adds up all of its runs.
+handler's task may rightly live for months, so only `--per-task` adds up all of its runs, and those
+of its children.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, counted_runs
 from mesh.features.budgets.budgets import BudgetView, show
+from mesh.features.budgets.family_costs import FamilyCosts
 from mesh.features.budgets.running_totals import Unlogged, unlogged
 from mesh.features.budgets.spending import (
     UNITS,
     WARNING_SHARE,
-    Budget,
     Spending,
     is_hard,
     spending_on,
@@ -33,13 +34,20 @@ from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
+from mesh.worknode.items.task_families import payer_of, with_payers
 from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.gates import check_id, checked_task
 from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import reference
 from mesh.worknode.lookup.reading import read_fields
-from mesh.worknode.resumption.parts import current_part, latest_part, part_of, restarted_hlc
+from mesh.worknode.resumption.parts import (
+    current_part,
+    last_part,
+    latest_part,
+    part_of,
+    restarted_hlc,
+)
 from mesh.worknode.syntax.text import from_json, id_bytes, to_json
 
 #: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
@@ -47,6 +55,7 @@ from mesh.worknode.syntax.text import from_json, id_bytes, to_json
 ALLOWED: Final = (NS_PLAN, "_budget_allowed")
 #: On a part: what the address and the earlier parts have used, as `_used_by` counts it.
 _USED_BEFORE: Final = (NS_PLAIN, "_used_before")
+_OF_CHILDREN: Final = "children_cost_micros"
 #: A task is *costly* once it has used this fraction of a limit, or of its machine's budget share. A
 #: costly task lets other tasks go first.
 COSTLY_SHARE: Final = 0.25
@@ -97,8 +106,12 @@ def _used_recently(node: Node, task: WorknodeId, period_s: int | None) -> dict[s
     return _sum_of(runs, _unlogged_by(node, task))
 
 
-def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
-    """Return what a task's own runs have used, in any period, since a person last allowed it."""
+def _used_by(node: Node, task: WorknodeId, *, with_children: bool = False) -> dict[str, int]:
+    """
+    Return what a task's own runs have used, in any period, since a person last allowed it.
+
+    The key `_OF_CHILDREN` has the cost of its children, if that is asked for.
+    """
     store = node.replica.store
     allowed_hlc = read_fields(node.replica, task).stamp(*ALLOWED)
     # The latest part has counted the runs that its address had before the restart.
@@ -107,20 +120,22 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     # A review is not among the counted runs until its usage is first logged.
     has_run = any(it.hlc > since for it in store.task_state(task).claims.values())
     used = _sum_of(runs, _unlogged_by(node, task) if has_run else [])
+    costs = node.services.get(FamilyCosts)
+    used[_OF_CHILDREN] = costs.below(node, task, since) if with_children else 0
     before: object = None
     if since > allowed_hlc and (latest := latest_part(store, task)).number:
-        before = _used_by(node, latest.id)
+        before = _used_by(node, latest.id, with_children=with_children)
     elif not since:
         before = to_json(read_fields(node.replica, task).register(*_USED_BEFORE))
     for unit, amount in before.items() if isinstance(before, dict) else ():
-        if unit in used and type(amount) is int:
+        if unit in used and type(amount) is int and (with_children or unit != _OF_CHILDREN):
             used[unit] += max(0, amount)
     return used
 
 
 def carrying_write(node: Node, task: WorknodeId, successor: WorknodeId) -> Write:
     """Return the write by which the next part counts what *task* has used, with its present run."""
-    used = _used_by(node, task)
+    used = _used_by(node, task, with_children=True)
     used["runs"] += 1
     bounded = {unit: min(amount, INT_MAX) for unit, amount in used.items()}
     return SetRegister(successor, *_USED_BEFORE, from_json(bounded))
@@ -150,23 +165,42 @@ def _is_handlers(node: Node, task: WorknodeId) -> bool:
 
 
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
-    """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
-    task = current_part(node.replica.store, task)
+    """Return the hard budgets of which *task* has used a whole limit, or `--per-task`."""
+    return tuple(subtree for subtree, _ in reached_limits(node, task))
+
+
+def reached_limits(node: Node, task: WorknodeId) -> list[tuple[WorknodeId, WorknodeId]]:
+    """Like `whole_limits`, each with the task or part that has reached it: perhaps a caller."""
+    store = node.replica.store
+    task = current_part(store, task)
     is_in_tenant = _is_in_tenant(node, task)
-    budgets = hard_spending(node, task) if _has_run(node, task) else []
-    may_use_all = bool(budgets) and (is_in_tenant or _is_handlers(node, task))
-    if may_use_all:
-        budgets = [spending for spending in budgets if spending.budget.per_task_micros]
-    used = _used_by(node, task) if budgets else {}
+    has_run = _has_run(node, task)
+    budgets = hard_spending(node, task) if has_run or payer_of(store, task) else []
+    may_use_all = bool(budgets) and (is_in_tenant or not has_run or _is_handlers(node, task))
+    reached = []
+    for spending in budgets:
+        budget = spending.budget
+        if may_use_all and not budget.per_task_micros:
+            continue
+        head = _head_below(node, task, spending.subtree) if budget.counts_children else task
+        used = _used_by(node, head, with_children=budget.counts_children)
+        if 0 < budget.per_task_micros <= used["cost_micros"] + used[_OF_CHILDREN]:
+            reached.append((spending.subtree, head))
+        elif not may_use_all:
+            own = used if head == task else _used_by(node, task)
+            if any(0 < most <= own[unit] for unit, most in budget.limits.items()):
+                reached.append((spending.subtree, task))
+    return reached
 
-    def is_reached(budget: Budget) -> bool:
-        if 0 < budget.per_task_micros <= used["cost_micros"]:
-            return True
-        return not may_use_all and any(
-            0 < most <= used[unit] for unit, most in budget.limits.items()
-        )
 
-    return tuple(spending.subtree for spending in budgets if is_reached(spending.budget))
+def _head_below(node: Node, task: WorknodeId, subtree: WorknodeId) -> WorknodeId:
+    """Return the current part of the outermost caller that holds *task* back below a budget."""
+    store = node.replica.store
+    holding = node.tasks.holding(task)
+    for caller in reversed(with_payers(store, task)):
+        if caller in holding and is_within(store, caller, subtree):
+            return last_part(node.replica, caller)
+    return task
 
 
 async def show_budgets(context: Context, args: BudgetShowArgs) -> list[BudgetView]:

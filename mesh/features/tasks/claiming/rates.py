@@ -26,7 +26,7 @@ from mesh.features.policy.starts import Rate, Starts, rates_on
 from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.token_scope import is_within
+from mesh.worknode.items.task_families import charged_items
 from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 
 
@@ -37,7 +37,7 @@ def unwritten_claims(node: Node, subtree: WorknodeId) -> int:
     for task in set(node.tasks.claiming):
         holder = replica.store.task_state(task).holder
         is_applied = holder is not None and replica.author_of(holder.at) == node.node_key
-        count += not is_applied and is_within(replica.store, task, subtree)
+        count += not is_applied and subtree in charged_items(replica.store, task)
     return count
 
 

@@ -18,6 +18,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
+from mesh.worknode.items.task_families import holding_items
 from mesh.worknode.lifecycle.obstacles import WaitReason
 from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.state.change_feed import ChangeFeed
@@ -97,6 +98,8 @@ class Refusals:
             record.tasks.add(task)
             record.by_reason[reason][task] = None
             record.ancestors.update(ancestors_of(self.store, task))
+            if reason is WaitReason.BUDGET:
+                record.ancestors.update(holding_items(self.store, task))
 
 
 @define(eq=False)

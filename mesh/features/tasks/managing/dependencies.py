@@ -14,16 +14,26 @@ from mesh.features.agents.claim_views import TaskRef, task_ref, work_view
 from mesh.features.files.retention import is_live
 from mesh.features.files.save import local_path, save_all
 from mesh.features.files.views import FileView, file_view
+from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.tasks.outcomes.results import BODY
 from mesh.features.tree.handlers import show, update_sets
 from mesh.operations.args import ArtifactsArgs, DepAddArgs, DepRemoveArgs, DepTreeArgs, DepWaiveArgs
 from mesh.operations.context import Context
+from mesh.operations.timeslice import query_slices
 from mesh.worknode.backlog.step_order import is_step
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import WorknodeSummary, kind_of
 from mesh.worknode.lookup.names import short_id, title_of
-from mesh.worknode.outputs.files import INTERNAL_ROLES, file_record, files_of, is_internal
+from mesh.worknode.outputs.files import (
+    INTERNAL_ROLES,
+    FileRecord,
+    file_record,
+    files_of,
+    is_internal,
+)
+from mesh.worknode.resumption.parts import part_of
 from mesh.worknode.resumption.pruned import pruned_error
+from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import Json, id_text, node_value
 
 #: Kinds that count as artifacts.
@@ -155,22 +165,37 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
 
 
 async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
-    """List the results, documents and files of a task's dependencies, and then its own."""
+    """
+    List the results, documents and files of a task's dependencies, and then its own.
+
+    Saving a project, or any other container, also saves and lists those of all its tasks.
+    """
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.links.needs(task_id), key=context.node.tasks.order.urgency)
     for need in context.node.tasks.links.prerequisites(task_id):
         if context.node.tasks.links.is_pruned(need):
             raise pruned_error(context.node.replica.store, need)
-    all_artifacts = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
-    listed = list(islice(all_artifacts, TREE_MAX))
+    is_task = kind_of(context.node.replica.store, task_id) in CLAIMABLE
+    below = () if is_task or folder is None else await descendants(context.node, task_id, TASKS)
+    slices = query_slices(context.node)
+    listed: list[Artifact] = []
+    records: list[FileRecord] = []
+    for item in dict.fromkeys(chain(needs, (task for _, task in below), [task_id])):
+        found = _artifacts_of(context, item)
+        if not is_task and part_of(context.node.replica.store, item) is not None:
+            # A restarted task has the result of its last part.
+            found = (it for it in found if it["kind"] != "result")
+        listed += islice(found, TREE_MAX + 1 - len(listed))
+        if folder is not None:
+            files = files_of(context.node.replica.store, item)
+            attached = (it for it in files if it.role not in INTERNAL_ROLES)
+            records += (it for it in attached if is_live(context.node, it))
+        await slices.next()
+    if len(listed) > TREE_MAX:
+        del listed[TREE_MAX:]
+        context.warn(f"only the first {TREE_MAX:,} are listed; --save saves all files")
     if folder is not None:
-        files = (files_of(context.node.replica.store, task) for task in [*needs, task_id])
-        records = [
-            record
-            for record in chain.from_iterable(files)
-            if record.role not in INTERNAL_ROLES and is_live(context.node, record)
-        ]
         saved = await save_all(context, task_id, records, folder, force=args["force"])
         paths: dict[str | None, str] = {id_text(file): str(path) for file, path in saved.items()}
         for artifact in listed:

@@ -22,7 +22,7 @@ from mesh.features.agents.principals import member_refs
 from mesh.features.agents.registry import agent_of, has_loop, local_agent, session_name
 from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.protected_effects import require_may_lift_brake
-from mesh.features.tasks.claiming.hard_budgets import ALLOWED, whole_limits
+from mesh.features.tasks.claiming.hard_budgets import ALLOWED, reached_limits
 from mesh.features.tasks.goals.breakdown import require_approved
 from mesh.node.node import Node
 from mesh.operations.args import PauseArgs, ResumeArgs
@@ -32,7 +32,6 @@ from mesh.worknode.decisions import stops
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import WorknodeSummary, kind_of
 from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference, short_id
-from mesh.worknode.resumption.parts import current_part
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.system.node_profile import MemberRef
 from mesh.worknode.tickets.host_lists import origins
@@ -85,8 +84,12 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
     stop = stops.Braked() if args["now"] else stops.Paused()
     await context.submit(stops.put(writer_for(context, target), stop))
     store = context.node.replica.store
-    claimed = context.node.tasks.claimed()
-    running = [task for task in claimed if target == task or target in ancestors_of(store, task)]
+    backlog = context.node.tasks
+    running = [
+        task
+        for task in backlog.claimed()
+        if target in (task, *ancestors_of(store, task), *backlog.holding(task))
+    ]
     more: Braking = await _braking(context, running) if args["now"] else {}
     return {**context.response(target), "running": len(running), **more}
 
@@ -111,10 +114,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         # The brake may be an ancestor's, which the guard would find no write to.
         require_may_lift_brake(context, target)
     writes = stops.lift(writer_for(context, target), *lifted)
-    if is_person and not writes and whole_limits(context.node, target):
-        writes.append(
-            SetRegister(current_part(replica.store, target), *ALLOWED, context.node.now().wall_ms)
-        )
+    if is_person and not writes:
+        spent = dict.fromkeys(task for _, task in reached_limits(context.node, target))
+        writes += [SetRegister(task, *ALLOWED, context.node.now().wall_ms) for task in spent]
     if writes:
         await context.submit(writes)
     _warn_if_still_paused(context, target)
@@ -141,9 +143,9 @@ def _warn_if_still_paused(context: Context, target: WorknodeId) -> None:
     if stopped.rule.lifted_by == "review":
         context.warn(f"it still waits, because {short} is not approved: mesh why {short}")
     else:
-        context.warn(
-            f"it stays paused, because its ancestor {short} is paused: mesh resume {short}"
-        )
+        is_above = stopped.item in ancestors_of(context.node.replica.store, target)
+        what = f"its ancestor {short}" if is_above else f"{short}, which covers its caller,"
+        context.warn(f"it stays paused, because {what} is paused: mesh resume {short}")
 
 
 async def _braking(context: Context, claimed: Sequence[WorknodeId]) -> Braking:

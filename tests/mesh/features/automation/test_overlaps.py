@@ -11,7 +11,9 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.testing import Cluster
+from mesh.triggers.triggers import RETRY_MS
 from mesh.worknode.items.overlaps import CREATED_BY
+from mesh.worknode.resumption.outliving import UNHEARD_MS
 from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock, digest, state
@@ -110,6 +112,10 @@ async def test_a_task_that_will_go_on_holds_the_schedule_which_says_so(tmp_path,
         assert any(held["problem"] in text for text in anna.context.warnings)
 
         await anna.do("cancel", node=first)
+        if wait == "pause":
+            # Its run may still be going on.
+            assert await nights.new_task() is None
+            clock.ahead_s += (UNHEARD_MS + RETRY_MS) // 1_000
         assert await nights.new_task() is not None
         assert (await nights.listed())["problem"] is None
 
@@ -149,6 +155,9 @@ async def test_a_redriven_task_waits_for_the_task_under_way(tmp_path, clock, oth
         assert (explained["stage"], explained["reason"]) == ("waiting", "overlap")
         assert explained["waits_for"] == [second]
         await anna.do("cancel", node=second)
+        if other == "claimed":
+            assert await nights.ready() == []
+            clock.ahead_s += UNHEARD_MS // 1_000 + 1
         assert await nights.ready() == [first]
         assert await nights.next() is None
 

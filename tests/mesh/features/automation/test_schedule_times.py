@@ -9,6 +9,7 @@ from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.triggers.trigger import CHANGED_AT, read_trigger
+from mesh.worknode.resumption.outliving import UNHEARD_MS
 from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock, digest, inputs, state
@@ -108,6 +109,7 @@ async def test_only_the_latest_time_is_made_up_for_when_the_open_task_ends(tmp_p
         clock.ahead_s = 2 * HOUR_S
         assert await tasks_after(runner, anna) == [first]
         await anna.do(end, node=first)
+        clock.ahead_s += UNHEARD_MS // 1_000 + 1
         (second,) = set(await tasks_after(runner, anna)) - {first}
         assert await anna.do("values_input", node=second) == "7"
 
