@@ -16,10 +16,9 @@ from mesh.features.landing.records import (
     text_in,
     texts_in,
 )
-from mesh.features.tasks.claiming.eligibility import REVERT
 from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.replica.replica import Replica
-from mesh.worknode.lifecycle.delivery import LAND, PULL_RECORD
+from mesh.worknode.lifecycle.delivery import LAND, PULL_RECORD, REVERT
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import Json, node_of

@@ -42,6 +42,7 @@ from mesh.features.agents.questions import answered_keys, open_threads, says_yes
 from mesh.features.budgets.pruned_spending import PrunedSpending
 from mesh.features.budgets.spending import budget_of
 from mesh.features.memory.handlers import caller_name
+from mesh.features.policy.bare_statuses import check_status
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.operations.context import Context
@@ -146,6 +147,8 @@ def _check_task(
         _check_completion(context, task_id, set(registers), ended)
     elif STATUS in registers and (registers[STATUS] or "") in FREE | ENDED:
         _check_holder(context, task_id)
+    if STATUS in registers:
+        check_status(context, task_id, registers[STATUS], batch)
 
 
 def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:

@@ -16,6 +16,8 @@ PULL_RECORD: Final = "_pull_request"
 #: Plain registers: the latest hold, and the question that an agent asked instead of delivering.
 HOLD: Final = "_hold"
 QUESTION: Final = "_question"
+#: A plain register: it marks a revert task, and names the landing to revert.
+REVERT: Final = "_revert"
 #: A plain set with the number of every attempt that ended in a delivery.
 DELIVERED_ATTEMPTS: Final = "_delivered_attempts"
 

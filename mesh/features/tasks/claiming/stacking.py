@@ -16,9 +16,10 @@ from crdt.cells import SET
 from crdt.classes import define, field
 from mesh.core.writes import AddToSet, Write
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.tasks.claiming.eligibility import REVERT, Eligibility, TaskFilter
+from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.operations.context import Context
 from mesh.worknode.backlog.backlog import Backlog
+from mesh.worknode.lifecycle.delivery import REVERT
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.change_feed import ChangeFeed

@@ -69,7 +69,7 @@ def test_a_rival_run_that_builds_on_the_delivery_is_not_flagged(worker, nodes):
     member, rival = worker(branch="main"), worker("two", "bob", branch="main")
     member.do(task := member.client.new("Cart"), "touch cart")
     with nodes.cut_off("bob"):
-        rival.client.call("update", {"node": task, "set": [["status", "pending"]]})
+        rival.client.call("landing_reject", {"node": task, "reason": "It conflicts."})
         rival.do(task, "touch more", Outcome.TASK_FAILED)
         member.land()
         assert flags(member, task)
