@@ -3,14 +3,16 @@ File scopes: matching a repository's paths against patterns.
 
 Patterns work as in git: `*` and `?` stay within one folder, `**` spans any number of folders, a
 bare name matches at any depth, and a folder matches everything in it. Brackets also
-stand for themselves, as in `app/[id]/page.tsx`.
+stand for themselves, as in `app/[id]/page.tsx`. Braces list alternatives, as in a shell.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
+from itertools import islice, product
 from pathlib import Path
 from typing import Final
 
@@ -20,11 +22,14 @@ from mesh.core.errors import UsageError
 PATTERNS_MAX: Final = 64
 PATTERN_CHARACTERS_MAX: Final = 256
 _ANY: Final = "**"
+#: A comma that is not within braces.
+_SEPARATOR: Final = re.compile(r",(?![^{}]*\})")
+_ALTERNATIVES: Final = re.compile(r"\{([^{}]*,[^{}]*)\}")
 
 
 def parse_patterns(text: str) -> list[str]:
     """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
-    patterns = [part.strip() for part in text.split(",") if part.strip()]
+    patterns = [part.strip() for part in _SEPARATOR.split(text) if part.strip()]
     if len(patterns) > PATTERNS_MAX:
         raise UsageError(
             f"too many file patterns: {len(patterns)}",
@@ -35,22 +40,34 @@ def parse_patterns(text: str) -> list[str]:
             f"{text!r:.80} contains no file pattern", hint="list patterns such as src/**, docs/*.md"
         )
     for pattern in patterns:
-        if (
-            len(pattern) > PATTERN_CHARACTERS_MAX
-            or pattern.startswith("/")
-            or ".." in pattern.split("/")
-        ):
-            raise UsageError(
-                f"{pattern!r:.80} is not a valid file pattern",
-                hint="write it relative to the repository's root, such as src/**",
-            )
+        _check(pattern)
     return patterns
+
+
+def _check(pattern: str) -> None:
+    spellings = list(islice(_spellings(pattern), PATTERNS_MAX + 1))
+    leaves_root = any(it.startswith("/") or ".." in it.split("/") for it in spellings)
+    if len(pattern) > PATTERN_CHARACTERS_MAX or leaves_root:
+        hint = "write it relative to the repository's root, such as src/**"
+    elif len(spellings) > PATTERNS_MAX or pattern.count("{") != pattern.count("}"):
+        hint = f"close each brace, nest none, and list at most {PATTERNS_MAX} alternatives"
+    else:
+        return
+    raise UsageError(f"{pattern!r:.80} is not a valid file pattern", hint=hint)
+
+
+def _spellings(pattern: str) -> Iterator[str]:
+    """Yield the patterns without alternatives that *pattern* stands for."""
+    pieces = _ALTERNATIVES.split(pattern)
+    choices = (piece.split(",") if index % 2 else [piece] for index, piece in enumerate(pieces))
+    return map("".join, product(*choices))
 
 
 def is_within(path: str, patterns: Iterable[str]) -> bool:
     """Return whether any pattern matches *path*, relative to the repository's root."""
     parts = path.split("/")
-    return any(_matches(parts, _parts(pattern)) for pattern in patterns)
+    spellings = (it for pattern in patterns for it in islice(_spellings(pattern), PATTERNS_MAX))
+    return any(_matches(parts, _parts(it)) for it in spellings)
 
 
 def _parts(pattern: str) -> list[str]:
