@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from mesh.node.trials import is_trial
 from mesh.observe.logs import LOG_BYTES_MAX
 from mesh.worknode.syntax.text import iso
 
@@ -49,5 +50,5 @@ class AccessLog:
 
 def log_access(context: Context, operation: str, arguments: Mapping[str, Any]) -> None:
     """Record an API call in the access log, if the node keeps one."""
-    if (log := context.services.find(AccessLog)) is not None:
+    if (log := context.services.find(AccessLog)) is not None and not is_trial():
         log.record(context, operation, arguments)

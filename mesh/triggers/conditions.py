@@ -7,7 +7,6 @@ from functools import partial
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.triggers.control import View
-from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger, names_stage
 from mesh.worknode.backlog.task import row_of
 from mesh.worknode.items.kinds import KindRegistry
@@ -18,6 +17,7 @@ from mesh.worknode.items.view import LazyView, Views, kind_of
 from mesh.worknode.resumption.parts import current_part
 from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.state.store import Store
+from mesh.worknode.syntax.dates import zone_of
 from mesh.worknode.syntax.text import Json
 
 

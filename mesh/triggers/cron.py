@@ -17,10 +17,10 @@ from functools import lru_cache
 from hashlib import blake2b
 from itertools import count
 from typing import Final
-from zoneinfo import ZoneInfo
 
 from crdt.classes import frozen
 from mesh.core.errors import Mistake, UsageError
+from mesh.worknode.syntax.dates import zone_of
 from mesh.worknode.syntax.text import parse_duration
 
 #: All firings missed within this time are caught up, as cron does when the clock jumps ahead. Of
@@ -59,15 +59,6 @@ class Firing:
 
 
 @lru_cache(maxsize=256)
-def zone_of(name: str) -> ZoneInfo:
-    """Return the named time zone, such as `Europe/Berlin`. Raises UsageError."""
-    try:
-        return ZoneInfo(name)
-    except (ValueError, OSError, LookupError) as error:
-        hint = "write it as Europe/Berlin, America/New_York or UTC"
-        raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error
-
-
 def is_interval(schedule: str) -> bool:
     return schedule.lstrip().lower().startswith(_EVERY)
 

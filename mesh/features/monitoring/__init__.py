@@ -20,6 +20,7 @@ Health:
 - `alerts` is the state machine that turns problems into alerts, without repeats or flapping.
 - `open_questions` finds the questions that are to be told, whichever machine has asked them.
 - `peer_down` decides that a member is down, and which of its peers reports that.
+- `heartbeats` lists when each other member was last heard, and which are away on purpose.
 
 Telling people:
 

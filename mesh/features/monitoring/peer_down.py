@@ -90,11 +90,22 @@ def _is_expected(view: PeerView, views: Sequence[PeerView], heard_ms: int, now_m
     # A goodbye counts only if the peer was not heard long after it. The peer may have restarted,
     # and been heard only through other peers.
     is_last_word = view.last_seen_ms > heard_ms - 1_000 * DOWN_S
-    has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
+    has_said_goodbye = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
     # A new member sends no heartbeat while it downloads the state, and then starts its node.
     is_recent = now_ms - view.last_seen_ms < 1_000 * DOWN_S
     is_starting = view.parting.endswith(DOWNLOAD_ENDED) and is_recent
-    return view.state == "connected" or has_stopped or is_starting or has_new_key(view, views)
+    return view.state == "connected" or has_said_goodbye or is_starting or has_new_key(view, views)
+
+
+def has_stopped(node: Node, member: NodeKey, view: PeerView | None) -> bool:
+    """Whether the last news of a member, with the link *view*, is that it has stopped cleanly."""
+    if view is not None and view.state == "connected":
+        return False
+    now = node.now()
+    heard_ms = now.wall_ms - 1_000 * (node.beats.last_heard_s(member, now) or 0)
+    if view is not None and view.parting.endswith(_SHUTDOWN_REASON):
+        return heard_ms <= view.last_seen_ms + _STOPPING_MS
+    return _has_announced_stop(node, member)
 
 
 def _has_announced_stop(node: Node, member: NodeKey) -> bool:

@@ -14,7 +14,6 @@ Lists:
 - `status_counts` counts tasks by their status.
 - `dependency_graph` returns a subtree's dependencies, and counts the tasks that each task blocks.
 - `activity` summarizes the end of the log, for `mesh log`.
-- `heartbeats` lists when each other member was last heard.
 - `subtree_tasks` gives other queries the open tasks of a subtree.
 
 The figures of reports, which `mesh.features.reporting` extends:

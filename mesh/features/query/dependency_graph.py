@@ -9,14 +9,17 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import inside, key_ranges
+from mesh.features.index.subtrees import TASKS, descendants, inside, key_ranges
 from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.backlog.task import Row
+from mesh.worknode.items.view import kind_of
+from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import WorknodeRef, is_archived, reference
+from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import id_text
 
 #: Dependent tasks that are counted. The count needs a bit for each pair of them: 50 MB at worst.
@@ -55,7 +58,8 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
     """
     Return a subtree's tasks that have dependencies, and the tasks they depend on.
 
-    The latter are included even if they are outside the subtree.
+    The latter are included even if they are outside the subtree. Below a task, such as a goal, all
+    subtasks are included.
     """
     root = context.subtree(args["under"])
     slices = TimeSlices(context.node)
@@ -64,6 +68,9 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
     tasks = list(await open_tasks_under(context, root))
     if args["finished"]:
         tasks += await _finished_dependants(context, root)
+    if kind_of(context.node.replica.store, root) in CLAIMABLE:
+        subtasks = await _subtasks(context, root, with_finished=args["finished"])
+        needs = dict.fromkeys(subtasks, frozenset())
     for task in tasks:
         row = context.node.tasks.row(task)
         if row is not None and (prerequisites := _prerequisites(context, task, row)):
@@ -97,6 +104,21 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
         ],
         "blockers": [id_text(task) for task in blockers[:BLOCKERS_MAX] if task in included],
     }
+
+
+async def _subtasks(context: Context, goal: WorknodeId, *, with_finished: bool) -> list[WorknodeId]:
+    """Return the tasks below *goal*, without the checks and parts that the mesh has made."""
+    node = context.node
+    slices = TimeSlices(node)
+    found = []
+    for _, task in await descendants(node, goal, TASKS):
+        row = node.tasks.row(task)
+        if row is None or row.part is not None or checked_task(node.replica.store, task):
+            continue
+        if row.is_open or with_finished:
+            found.append(task)
+        await slices.next()
+    return found
 
 
 async def _finished_dependants(context: Context, root: WorknodeId) -> list[WorknodeId]:

@@ -12,6 +12,7 @@ alert. Waits and outcomes are derived on read. `handlers` adds them to the comma
 - `causes` groups the findings of those three, and decides which causes raise an alert.
 - `progress` shows how far the work is.
 
+`actions` tries what a caller may do with an item.
 `page_context` tells the web UI which controls and views apply, and `swarm_list` fills its sidebar.
 `staleness` says which other machines' latest writes a report may lack.
 """

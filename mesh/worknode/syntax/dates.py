@@ -14,6 +14,7 @@ import re
 from calendar import monthrange
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Final
+from zoneinfo import ZoneInfo
 
 from mesh.core.errors import UsageError
 from mesh.worknode.syntax.text import parse_duration, parse_nanoseconds
@@ -37,6 +38,7 @@ _CLOCK: Final = re.compile(
     r"(?:(?P<hour>\d{1,2}):(?P<minute>\d\d)(?::(?P<second>\d\d))?\s*(?P<half>[ap]m)?"
     r"|(?P<full>\d{1,2})\s*(?P<late>[ap]m)|(?P<noon>noon))(?=$|[\s,])"
 )
+_ZONE: Final = re.compile(r"(?<!\])\[([\w/+-]{1,64})\]$")
 _NUMBERS: Final = re.compile(r"(\d{1,4})([-/.])(\d{1,2})\2(\d{1,4})")
 #: `24.12.`: the German form of a day without a year.
 _DOTTED: Final = re.compile(r"(\d{1,2})\.(\d{1,2})\.")
@@ -50,6 +52,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
 
     Args:
         text: ISO-8601 with a time zone, a duration from now, or a day with or without a time.
+            A zone may follow in brackets, as in `fri 17:00 [Europe/Berlin]`.
         now_ms: The current time.
         zone: The time zone of texts that name none.
         is_start: Whether a day without a time means its start. By default it means its end.
@@ -57,6 +60,8 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
     Raises:
         UsageError: The text is invalid or ambiguous.
     """
+    if named := _ZONE.search(text):
+        return parse_instant(text[: named.start()], now_ms, zone_of(named[1]), is_start=is_start)
     phrase = " ".join(text.lower().split())
     if not phrase or len(phrase) > _CHARACTERS_MAX:
         raise _invalid_date(text)
@@ -215,3 +220,12 @@ def _numeric_date(numbers: re.Match[str]) -> date:
     raise _ambiguous(
         numbers[0], date(year, second_number, first_number), date(year, first_number, second_number)
     )
+
+
+def zone_of(name: str) -> ZoneInfo:
+    """Return the named time zone, such as `Europe/Berlin`. Raises UsageError."""
+    try:
+        return ZoneInfo(name)
+    except (ValueError, OSError, LookupError) as error:
+        hint = "write it as Europe/Berlin, America/New_York or UTC"
+        raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error

@@ -55,7 +55,7 @@ def test_a_batch_has_pages_a_filter_a_download_and_a_redrive(driver, node, tmp_p
         (file,) = page.until(lambda: list(tmp_path.glob("*.csv")), "the download")
         with file.open(newline="") as lines:
             assert [row["input.text"] for row in csv.DictReader(lines)] == [
-                row["text"] for row in rows
+                row["text"] for row in rows if row["id"] in {2, 57}
             ]
 
         page.click("button", "Retry 2 failed")

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.triggers.cron import CATCH_UP_MS, missed_firings, next_firing, zone_of
+from mesh.triggers.cron import CATCH_UP_MS, missed_firings, next_firing
+from mesh.worknode.syntax.dates import zone_of
 
 BERLIN = "Europe/Berlin"
 MINUTE_MS = 60_000

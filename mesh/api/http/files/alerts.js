@@ -2,6 +2,7 @@
 
 import { button, h } from './dom.js';
 import { duration, sentence, time } from './format.js';
+import { need } from './rights.js';
 import { background, perform, route, toTask } from './router.js';
 
 const ALERTS_MAX = 50;
@@ -17,6 +18,9 @@ export const staleLine = (stale) => stale && h('p.alerts.stale', { 'data-key': '
   h('b', {}, `${sentence(stale.message)}.`),
   stale.as_of && [' Latest news from another machine: ', time(stale.as_of), '.']);
 
+/** Whether a region has a machine that has neither stopped cleanly nor been removed. */
+const isExpected = ({ region }) => background('heartbeats', 'heartbeats')?.some((beat) => beat.region === region && !beat.absence);
+
 /** The line of the whole mesh. A tenant's page has only its own alerts. */
 export function alertLine() {
   const { under } = route();
@@ -29,7 +33,7 @@ export function alertLine() {
     ...raised.filter(({ title }) => !title.startsWith('Question on ')).map(({ id, title, fields }) =>
       ({ id, found: title, remedy: fields.remedy, task: fields.related?.[0] })),
     ...healthProblems((check) => !tenant && check !== 'peers'),
-    ...(background('regions', 'regions') ?? []).filter((region) => !tenant && region.heard_s > QUIET_S).map((region) => ({
+    ...(background('regions', 'regions') ?? []).filter((region) => !tenant && region.heard_s > QUIET_S && isExpected(region)).map((region) => ({
       found: `no news from ${region.region || 'the default region'} for ${duration(region.heard_s)}`,
       remedy: 'claims there may have changed',
     })),
@@ -41,7 +45,7 @@ export function alertLine() {
       h('span', {}, sentence(found), remedy && h('span.muted', {}, ` — ${remedy}`)),
       task && [
         h('a.link', { href: toTask(task) }, 'Open task'),
-        button('', 'acknowledge', 'Acknowledge', { alert: id }, { 'aria-label': `Acknowledge: ${found}` }),
+        button('', 'acknowledge', 'Acknowledge', { alert: id, needs: need('acknowledge', id) }, { 'aria-label': `Acknowledge: ${found}` }),
       ]))));
 }
 

@@ -3,6 +3,7 @@
 import { download, upload } from './api.js';
 import { button, h, island, notify, saveFile, showError } from './dom.js';
 import { bytes, plural, time } from './format.js';
+import { need } from './rights.js';
 import { written } from './router.js';
 
 const IMAGES = new Set(['image/png', 'image/jpeg', 'image/gif', 'image/webp']);
@@ -22,7 +23,7 @@ export const attachments = (task, files) => [
         ? button('', 'downloadFile', 'Download', { file: file.id, name: file.name }, { 'aria-label': `Download ${file.name}` })
         : h('span.meta', {}, file.state)),
     file.state === 'available' && index < PREVIEWS_MAX && preview(file))),
-  h('label.upload', { 'data-key': 'upload' }, 'Attach files', h('input', { type: 'file', multiple: true, 'data-change': 'attach', 'data-node': task.id })),
+  h('label.upload', { 'data-key': 'upload', 'data-needs': need('attach', task.id) }, 'Attach files', h('input', { type: 'file', multiple: true, 'data-change': 'attach', 'data-node': task.id })),
 ];
 
 export const isImage = ({ type, size }) => IMAGES.has(type) && size <= IMAGE_BYTES_MAX;

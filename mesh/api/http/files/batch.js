@@ -5,6 +5,7 @@ import { earlierInputs } from './batches.js';
 import { button, h, notify, saveFile } from './dom.js';
 import { money, plural } from './format.js';
 import { STAGES, count, empty, stageBadge, taskLink } from './parts.js';
+import { need } from './rights.js';
 import { to } from './router.js';
 
 const ROWS = 50;
@@ -18,8 +19,8 @@ export async function batch({ under, key, stage, page }) {
     h('div.heading', { 'data-key': 'heading' },
       h('h2', {}, h('span.scope', {}, data.under.title), h('span.scope', { 'aria-hidden': 'true' }, '›'), data.key),
       h('div.controls', {},
-        data.stages.failed > 0 && button('', 'askToRetry', `Retry ${data.stages.failed.toLocaleString()} failed`, name),
-        Object.entries(FORMATS).map(([format, text]) => button('', 'downloadBatch', text, { ...name, format })))),
+        data.stages.failed > 0 && button('', 'askToRetry', `Retry ${data.stages.failed.toLocaleString()} failed`, { ...name, needs: need('change', name.node) }),
+        Object.entries(FORMATS).map(([format, text]) => button('', 'downloadBatch', text, { ...name, format, stage })))),
     h('div.batch-bar', { 'data-key': 'bar' }, stageFilter(data, stage), data.count > ROWS && pager(data)),
     earlierInputs(data.tasks, data.size),
     data.size > data.tasks && h('p.meta', {}, `${(data.size - data.tasks).toLocaleString()} of its ${plural(data.size, 'input')} are not tasks yet.`),
@@ -60,13 +61,13 @@ export const actions = {
   turnPage({ value }) {
     location.hash = to({ page: value });
   },
-  async downloadBatch({ dataset: { node, batch: key, format } }) {
+  async downloadBatch({ dataset: { node, batch: key, format, stage } }) {
     const parts = [];
-    const { data, warnings = [] } = await stream('export', { node, batch: key, format }, (part) => {
+    const { data, warnings = [] } = await stream('export', { node, batch: key, format, stage }, (part) => {
       if (part.read > 0) notify(`Read ${part.read.toLocaleString()} of ${plural(part.count, 'row')}`);
       parts.push(part.text);
     });
-    saveFile(`${key}.${format}`, parts);
+    saveFile(`${[key, stage].filter(Boolean).join('-')}.${format}`, parts);
     notify([`${plural(data.count, 'row')} downloaded`, ...warnings].join('. '));
   },
 };

@@ -5,6 +5,7 @@ import { button, h } from './dom.js';
 import { duration, money, plural } from './format.js';
 import { panel, taskLink } from './parts.js';
 import { shareBar } from './progress.js';
+import { need } from './rights.js';
 import { background, to } from './router.js';
 
 /** The address of a batch's page. */
@@ -30,7 +31,7 @@ function batch(one) {
   const unexplained = failed + one.retrying - failures.reduce((sum, { count }) => sum + count, 0);
   return h('li.batch', { 'data-key': `${under.id} ${key}` },
     h('div.line', {}, h('a.title', { href: toBatch(one) }, key), h('span.meta', {}, `in ${under.title}`, one.is_cancelled && ', cancelled'),
-      failed > 0 && button('.ghost', 'askToRetry', 'Retry failed', { node: under.id, batch: key }, { 'aria-label': `Retry the failed tasks of ${key}` })),
+      failed > 0 && button('.ghost', 'askToRetry', 'Retry failed', { node: under.id, batch: key, needs: need('change', under.id) }, { 'aria-label': `Retry the failed tasks of ${key}` })),
     shareBar([['done', done, 'good'], ['failed', failed, 'bad'], ['rest', rest + cancelled, 'plain']]),
     h('p', {}, h('b', {}, `${done.toLocaleString()} of ${(size ?? tasks).toLocaleString()}`), size == null && ' so far', ' done',
       failed > 0 && `, ${failed.toLocaleString()} failed`, one.retrying > 0 && `, ${one.retrying.toLocaleString()} being retried`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),

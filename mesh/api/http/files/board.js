@@ -1,22 +1,24 @@
 // The board: tasks as cards in columns, moved by dragging or with a menu.
 
+import { standing, take, untaken } from './actions.js';
 import { alertLine } from './alerts.js';
-import { COLUMNS, dueDate, fetchColumns, hasFailed, noMatches, noTasks, owner, reason, showMore, shownColumns } from './cards.js';
-import { requireUntaken } from './decisions.js';
+import { call } from './api.js';
+import { COLUMNS, dueDate, fetchColumns, noMatches, noTasks, owner, reason, showMore, shownColumns } from './cards.js';
 import { button, closeMenu, focusOn, h, openMenu, showError } from './dom.js';
 import { isFiltered, toolbar } from './filters.js';
 import { time } from './format.js';
 import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
-import { perform, to } from './router.js';
+import { need, verdicts } from './rights.js';
+import { to } from './router.js';
 import { bulkBar } from './selection.js';
 
-/** The menu entry, operation and arguments that put a task into a column. Only submitted work enters review. */
+/** The menu entry of each column, and the actions that lead there. A move takes the first that is allowed. */
 const MOVES = {
-  stuck: ['Blocked', 'update', { set: [['status', 'blocked']] }],
-  waiting: ['Defer until tomorrow', 'update', { set: [['status', 'pending'], ['not_before', 'in 1 day']] }],
-  ready: ['Ready', 'update', { set: [['status', 'pending'], ['not_before', null]] }],
-  claimed: ['Claim for myself', 'claim', { person: true }],
-  ended: ['Done', 'update', { set: [['status', 'completed']] }],
+  stuck: ['Blocked', ['block']],
+  waiting: ['Defer until tomorrow', ['defer']],
+  ready: ['Ready', ['redrive', 'reopen', 'release', 'unblock', 'undefer', 'resume']],
+  claimed: ['Claim for myself', ['claim']],
+  ended: ['Done', ['complete']],
 };
 
 export async function board(address) {
@@ -47,40 +49,46 @@ function column(name, data, isShown) {
 function card(name, task) {
   const progress = name === 'claimed' && task.progress;
   const tags = [name !== 'ended' && priorityBadge(task.priority), ...task.labels.map(label)].filter(Boolean);
-  return h('li.card', { 'data-key': task.id, 'data-task': task.id, 'data-in': name, 'data-seen': task.stage, 'data-failed': hasFailed(task), draggable: 'true' },
+  return h('li.card', { 'data-key': task.id, 'data-task': task.id, 'data-in': name, 'data-seen': task.stage, draggable: 'true' },
     h('p.meta', {}, stageIcon(task.stage), h('code', {}, task.short), task.parent && h('span.parent', {}, task.parent)),
     taskLink(task),
     reason(task),
     tags.length > 0 && h('p.tags', {}, tags),
     h('p.meta.wrap', {}, owner(task), dueDate(task), name !== 'ready' && name !== 'waiting' && time(task.at)),
     typeof progress === 'number' && h('progress', { max: 100, value: progress, 'aria-label': 'Progress' }),
-    button('.ghost.dots', 'moveMenu', '⋯', {}, { 'aria-label': `Move: ${task.title}` }));
+    button('.ghost.dots', 'moveMenu', '⋯', { needs: need('move', task.id) }, { 'aria-label': `Move: ${task.title}` }));
 }
 
-async function move(element, target) {
-  const node = element.dataset.task;
-  const title = element.querySelector('.title').textContent;
-  const write = (name, undo) => {
-    const [text, operation, args] = MOVES[name];
-    const isRetry = name === 'ready' && 'failed' in element.dataset;
-    return perform(isRetry ? 'redrive' : operation, isRetry ? { node } : { ...args, node }, `${title}: ${text}`, undo);
-  };
-  await requireUntaken(node, element.dataset.seen, COLUMNS[target][1]);
-  const isMoved = await write(target, element.dataset.in === 'ready' && (() => write('ready')));
-  if (isMoved) setTimeout(() => document.activeElement === document.body && focusOn(node, 'moveMenu'), 300);
+async function move(node, seen, target, undo) {
+  if (!(target in MOVES)) throw new Error('Work enters review only when its agent delivers it, so nothing was changed');
+  const task = await untaken(node, seen);
+  const [, candidates] = MOVES[target];
+  const action = candidates.find((name) => task.actions.includes(name));
+  if (!action) {
+    const refusal = (await verdicts(candidates.map((name) => need(name, node)))).find(({ reason: text }) => text);
+    throw new Error(refusal?.reason ?? `Nothing was changed. ${standing(task)}`);
+  }
+  if (await take(action, node, undo)) setTimeout(() => document.activeElement === document.body && focusOn(node, 'moveMenu'), 300);
+}
+
+function moveCard({ dataset: { task: node, seen, in: source } }, target) {
+  const undo = async () => move(node, (await call('show', { node, answer: 'short' })).stage, 'ready');
+  return move(node, seen, target, source === 'ready' && (() => undo().catch(showError)));
 }
 
 let menuCard;
 
 export const actions = {
-  moveMenu(anchor) {
+  async moveMenu(anchor) {
     menuCard = anchor.closest('.card');
-    openMenu(anchor, 'Move to', Object.entries(MOVES).map(([name, [text]]) =>
-      button('.ghost', 'move', text, { to: name }, { disabled: menuCard.dataset.in === name })));
+    const task = await call('show', { node: menuCard.dataset.task });
+    const possible = Object.entries(MOVES).filter(([name, [, candidates]]) => name !== menuCard.dataset.in && candidates.some((one) => task.actions.includes(one)));
+    openMenu(anchor, possible.length > 0 ? 'Move to' : `It cannot be moved. ${standing(task)}`,
+      possible.map(([name, [text]]) => button('.ghost', 'move', text, { to: name })));
   },
   move({ dataset }) {
     closeMenu();
-    return move(menuCard, dataset.to);
+    return moveCard(menuCard, dataset.to);
   },
 };
 
@@ -88,7 +96,7 @@ let dragged;
 
 function dropTarget({ target }) {
   const name = dragged && target.closest?.('.column')?.dataset.column;
-  return name in MOVES && name !== dragged.dataset.in ? name : null;
+  return name && name !== dragged.dataset.in ? name : null;
 }
 
 function markTarget(name) {
@@ -98,13 +106,16 @@ function markTarget(name) {
 document.addEventListener('dragstart', ({ target }) => {
   dragged = target.closest?.('.card');
 });
-document.addEventListener('dragover', (event) => {
-  markTarget(dropTarget(event));
-  if (dropTarget(event)) event.preventDefault();
-});
+for (const type of ['dragenter', 'dragover']) {
+  document.addEventListener(type, (event) => {
+    const target = dropTarget(event);
+    markTarget(target in MOVES ? target : null);
+    if (target) event.preventDefault();
+  });
+}
 document.addEventListener('drop', (event) => {
   event.preventDefault();
-  if (dropTarget(event)) move(dragged, dropTarget(event)).catch(showError);
+  if (dropTarget(event)) moveCard(dragged, dropTarget(event)).catch(showError);
 });
 document.addEventListener('dragend', () => {
   dragged = null;

@@ -6,6 +6,7 @@ import { button, draw, h, island, notify, svg } from './dom.js';
 import { discard, seenIn } from './drafts.js';
 import { markdown } from './markdown.js';
 import { taskLink } from './parts.js';
+import { need } from './rights.js';
 import { refresh, toTask, written } from './router.js';
 
 const SIZE = { width: 196, height: 48 };
@@ -24,7 +25,7 @@ const terms = ({ id: node, title, acceptance_criteria: criteria, files, breakdow
   criteria && [h('p.meta', {}, 'Done if'), markdown(criteria)],
   files.length > 0 && h('p.meta', {}, 'May change', files.map((name) => [' ', h('code', {}, name)])),
   isGoal && h('p.meta', {}, 'An agent breaks it down later'),
-  button('', 'editSubtask', 'Change criteria or files', { node }, { 'aria-label': `Change criteria or files of ${title}` }),
+  button('', 'editSubtask', 'Change criteria or files', { node, needs: need('set_files', node) }, { 'aria-label': `Change criteria or files of ${title}` }),
 ];
 
 const editor = ({ id: node, acceptance_criteria: criteria, files }) => h('form.editor', { 'data-submit': 'saveSubtask', 'data-key': `edit ${node}`, 'data-node': node },

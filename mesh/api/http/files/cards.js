@@ -46,7 +46,7 @@ export function showMore(name, { count, tasks }) {
 export const noTasks = () => empty('No tasks yet',
   ['Create one, or load a backlog with ', h('code', {}, 'mesh import'), '.'],
   ['Then start an agent with ', h('code', {}, 'mesh work'), '.'],
-  button('.primary', 'new', 'New task'));
+  button('.primary', 'new', 'New task', { needs: 'add' }));
 
 export const noMatches = () => empty('No matching tasks', 'Change or clear the filters.');
 

@@ -3,6 +3,7 @@
 import { call } from './api.js';
 import { button, h, notify } from './dom.js';
 import { markdown } from './markdown.js';
+import { need } from './rights.js';
 import { background, perform, written } from './router.js';
 
 /** The fields whose concurrent edits are merged. */
@@ -21,7 +22,7 @@ export function mergedText(node, field, text) {
   if (parts.length === 1) return markdown(text);
   return h('div.stack', {}, parts.map((part, index) => {
     if (index % 3 === 0) return part.trim() && markdown(part);
-    const keep = (label, choice) => button('', 'resolveConflict', label, { node, field, first: part, second: parts[index + 1], choice });
+    const keep = (label, choice) => button('', 'resolveConflict', label, { node, field, first: part, second: parts[index + 1], choice, needs: need('edit', node) });
     return index % 3 === 1 && h('section.callout.conflict', { 'data-tone': 'warn' },
       h('h3', {}, 'Conflicting edits'),
       h('div.sides', {}, [part, parts[index + 1]].map((side) => h('pre.output', { tabindex: '0' }, side || '(deleted)'))),

@@ -6,6 +6,7 @@ import { sentence, time } from './format.js';
 import { excerpt } from './markdown.js';
 import { tag } from './outcomes.js';
 import { composer, stageIcon, taskLink } from './parts.js';
+import { need } from './rights.js';
 import { perform, refresh, toTask } from './router.js';
 
 const SHOWN_MAX = 3;
@@ -25,18 +26,17 @@ let reverted;
 
 export const correctionTag = ({ state }) => tag(...(STATES[state] ?? [state, 'plain']));
 
-export function messageBox({ id: node, stage, corrections, run_by: runBy }) {
+export function messageBox({ id: node, stage, corrections, actions: allowed }) {
   const outlook = told?.node === node && corrections.findLast(({ kind }) => kind === 'message')?.state !== 'seen'
     && h('p.meta', { role: 'status' }, `→ ${sentence(told.outlook)}`);
-  // A Python handler has no prompt, and only `mesh work` can interrupt its agent.
-  if (!(stage in BOXES) || (stage === 'running' && runBy === 'handler')) return outlook && stage !== 'done' && h('section.callout', { 'data-key': 'told', 'data-tone': 'plain' }, outlook);
+  if (!allowed.includes('tell')) return outlook && stage !== 'done' && h('section.callout', { 'data-key': 'told', 'data-tone': 'plain' }, outlook);
   const [title, now] = BOXES[stage];
   return h('section.callout.tell', { 'data-key': 'tell', 'data-tone': 'plain' },
     h('h3', {}, title),
     corrections.length > 0 && h('ul.corrections', { 'data-key': 'corrections' }, corrections.slice(-SHOWN_MAX).map((one) => h('li', {},
       h('span.summary', {}, one.text ? excerpt(one.text) : `Edited ${one.fields.join(', ').replaceAll('_', ' ')}`), time(one.at), correctionTag(one)))),
     outlook,
-    composer('tell', node, 'What should it do differently?', [(stage !== 'running' || runBy === 'worker') && button('', 'tellNow', now), h('button.primary', {}, 'Send')], { node }));
+    composer('tell', node, 'What should it do differently?', [button('', 'tellNow', now, { needs: need('interrupt', node) }), h('button.primary', { 'data-needs': need('tell', node) }, 'Send')], { node }));
 }
 
 async function tell(form, now) {
@@ -49,7 +49,7 @@ async function tell(form, now) {
 }
 
 /** The form that takes a landed change back, or what came of it. */
-export function revertBox({ id: node, landing, reverts, stage }) {
+export function revertBox({ id: node, landing, stage }) {
   if (reverted?.node === node && stage === 'waiting') {
     const { revert, dependants } = reverted;
     return h('section.callout', { 'data-key': 'reverted', 'data-tone': 'warn', role: 'status' },
@@ -58,7 +58,7 @@ export function revertBox({ id: node, landing, reverts, stage }) {
       dependants.length > 0 && [h('p.meta', {}, 'These tasks built on it, and may need a revert too:'),
         h('ul.related', {}, dependants.map((other) => h('li', {}, stageIcon(other.stage), taskLink(other))))]);
   }
-  return landing && landing.status !== 'no_changes' && !reverts && h('details.revert', { 'data-key': 'revert' },
+  return landing && landing.status !== 'no_changes' && h('details.revert', { 'data-key': 'revert', 'data-needs': need('revert', node) },
     h('summary', {}, 'Revert this change'),
     h('p.meta', {}, `A revert goes through the queue of ${landing.branch}. The task then runs again, with your reason.`),
     composer('revert', node, 'What is wrong with it?', h('button.primary', {}, 'Revert'), { node }));

@@ -1,20 +1,17 @@
 // A person's actions on a task (answer, approve, reject, retry, pause), in the inbox or on the task.
 
-import { call, write } from './api.js';
+import { write } from './api.js';
 import { button, closeMenu, h, openConfirmation } from './dom.js';
 import { sendText } from './drafts.js';
 import { sentence } from './format.js';
 import { clearNotes, withNotes } from './notes.js';
 import { composer } from './parts.js';
-import { needsOfYes } from './rights.js';
+import { need } from './rights.js';
 import { perform } from './router.js';
 
 /** The approvals after which an agent runs. */
 const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
-/** The stages in which a new status would undo somebody's work or decision. */
-const TAKEN = new Set(['running', 'review', 'landing', 'done', 'cancelled']);
 
-/** A question is shown as it was written. Markdown would turn `2*15*10` into 21510. */
 export const questionText = (text) => h('p.text.question', {}, text);
 
 /** The word with which a question was answered. A `repeat` is stored as a yes. */
@@ -23,10 +20,11 @@ export const answerText = ({ repeat, answer: { text } }) => (repeat && text === 
 /** A form that answers one `question` of a task, or without one all that are open. */
 export function answerForm(node, { id: question, confirmation, repeat, deadline, approvers, moved } = {}) {
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
-  if (!confirmation && !repeat) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
+  if (!confirmation && !repeat) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', { 'data-needs': need('answer', node, question) }, 'Answer')], { node, ...(question && { question }) });
   const word = repeat ? 'repeat' : 'yes';
   return h('div.actions', { 'data-key': `confirm ${question}` },
-    button(repeat ? '' : '.primary', 'confirm', sentence(word), { node, question, word, needs: needsOfYes(approvers) }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
+    button(repeat ? '' : '.primary', 'confirm', sentence(word), { node, question, word, needs: need('consent', node, question) }),
+    button('', 'confirm', 'No', { node, question, word: 'no', needs: need('answer', node, question) }), due,
     (confirmation || approvers) && h('span.meta.due', {}, whoMaySay(word, approvers, moved)));
 }
 
@@ -34,12 +32,6 @@ function whoMaySay(word, approvers, moved) {
   if (!approvers) return `Any member with the permission WRITE or APPROVE may say ${word}`;
   const places = moved ? ' both where the task was created and where it is now' : '';
   return `Only a member with the permission APPROVE${places} may say ${word}: ${approvers.join(', ') || 'none has it here'}`;
-}
-
-/** Refuse to move a task that has been taken or ended since the page showed it, unless it is where it should go. */
-export async function requireUntaken(node, seen, wanted) {
-  const { stage } = await call('show', { node });
-  if (TAKEN.has(stage) && ![seen, wanted].includes(stage)) throw new Error(`The task’s stage is “${stage}” by now, so nothing was changed`);
 }
 
 export const actions = {

@@ -5,8 +5,9 @@ import { describe, h, island, sleep } from './dom.js';
 import { plural } from './format.js';
 import { highlighter } from './highlight.js';
 import { stripEscapes } from './log.js';
-import { annotator } from './notes.js';
+import { annotator, needOfNotes } from './notes.js';
 import { stageIcon } from './parts.js';
+import { verdicts } from './rights.js';
 
 /** Lines that are rendered before the browser gets a turn. */
 const BLOCK_LINES = 100;
@@ -14,6 +15,8 @@ const BLOCK_LINES = 100;
 const EXPANDED_LINES_MAX = 2000;
 const RETRY_MS = 3000;
 const HUNK = /^@@ -(\d+)(?:,\d+)? \+(\d+)/;
+const MOVED = /^(rename|copy) (from|to) (.*)/s;
+const ESCAPES = { a: '\x07', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v' };
 
 /** The patch and the check are attached as files, so the view is reloaded when those change. */
 export const changes = (task, files) => island('div.changes',
@@ -23,7 +26,8 @@ export const changes = (task, files) => island('div.changes',
     // The files may be on a machine that is not reachable yet.
     while (element.isConnected) {
       const diff = await call('diff', { node: task.id }).catch((error) => ({ error }));
-      element.replaceChildren(h('div.stack', {}, diff.error ? h('p.none', {}, describe(diff.error)) : content(task.id, diff)));
+      const [{ is_allowed: mayComment }] = await verdicts([needOfNotes(task)]).catch(() => [{}]);
+      element.replaceChildren(h('div.stack', {}, diff.error ? h('p.none', {}, describe(diff.error)) : content(task.id, diff, mayComment)));
       if (!diff.error && !(diff.unavailable && files.some(isEvidence))) return;
       await sleep(RETRY_MS);
     }
@@ -31,7 +35,7 @@ export const changes = (task, files) => island('div.changes',
 
 export const isEvidence = ({ role }) => role === 'patch' || role === 'check';
 
-function content(node, { patch, commit, target, landing, check, truncated, unavailable }) {
+function content(node, { patch, commit, target, landing, check, truncated, unavailable }, mayComment) {
   const files = parsePatch(patch ?? '');
   let lines = 0;
   return [
@@ -45,11 +49,24 @@ function content(node, { patch, commit, target, landing, check, truncated, unava
         h('b', {}, check.passed ? 'Check passed' : 'Check failed'), h('code', {}, check.command)),
       h('pre.output', { tabindex: '0' }, stripEscapes(check.output ?? 'The output is not available.') || 'No output.')),
     unavailable && h('p.none', {}, `The patch cannot be shown: ${unavailable}`),
-    files.length > 0 && h('p.meta', {}, 'To comment on a line, choose its number.'),
-    files.map((file) => fileView(file, annotator(node, commit, file.name), (lines += file.lines.length) <= EXPANDED_LINES_MAX || file === files[0])),
+    mayComment && files.length > 0 && h('p.meta', {}, 'To comment on a line, choose its number.'),
+    files.map((file) => fileView(file, mayComment ? annotator(node, commit, file.name) : lineNumber, (lines += file.lines.length) <= EXPANDED_LINES_MAX || file === files[0])),
     truncated && h('p.warn', {}, 'The patch is cut off here. Use git to see the rest.'),
   ];
 }
+
+const lineNumber = ({ after }) => [h('span', { 'data-number': after })];
+
+/** A path as git writes it, which quotes one with unusual bytes as C does. */
+function unquote(path) {
+  if (!path.startsWith('"')) return path;
+  const bytes = [...path.slice(1, -1).matchAll(/\\([0-7]{3})|\\(.)|([^\\]+)/gs)].flatMap(([, octal, letter, text]) =>
+    (octal ? Number.parseInt(octal, 8) : [...new TextEncoder().encode(text ?? ESCAPES[letter] ?? letter)]));
+  return new TextDecoder().decode(Uint8Array.from(bytes));
+}
+
+/** The file of a line `diff --git a/PATH b/PATH`. A path may have spaces, so only equal halves tell where it ends. */
+const nameInHeader = (paths) => unquote(paths.slice((paths.length + 1) / 2)).slice('b/'.length);
 
 /** Split a git patch into files, each with its `name`, `notes` from the header, and `lines`. */
 export function parsePatch(patch) {
@@ -59,8 +76,9 @@ export function parsePatch(patch) {
   for (const line of patch.replace(/\n$/, '').split('\n')) {
     const file = files.at(-1);
     const hunk = HUNK.exec(line);
+    const moved = MOVED.exec(line);
     if (line.startsWith('diff --git ')) {
-      files.push({ name: line.slice(line.search(/ "?b\//) + 1).replace(/^("?)b\//, '$1'), notes: [], lines: [] });
+      files.push({ name: nameInHeader(line.slice('diff --git '.length)), notes: [], lines: [] });
     } else if (file && hunk) {
       [before, after] = [Number(hunk[1]), Number(hunk[2])];
       file.lines.push({ kind: 'hunk', text: line });
@@ -69,7 +87,10 @@ export function parsePatch(patch) {
       file.lines.push(kind === 'hunk' ? { kind, text: line } : {
         kind, text: line.slice(1), before: kind === 'added' ? '' : before++, after: kind === 'removed' ? '' : after++,
       });
-    } else if (/^(new file|deleted file|rename from|new mode|Binary files)/.test(line)) {
+    } else if (file && moved) {
+      if (moved[2] === 'to') file.name = unquote(moved[3]);
+      else file.notes.push(`${moved[1]} from ${unquote(moved[3])}`);
+    } else if (/^(new file|deleted file|new mode|Binary files)/.test(line)) {
       file?.notes.push(line.replace(/^(Binary) files.*| mode 100644$/, '$1'));
     }
   }

@@ -72,7 +72,7 @@ export function focusOn(key, act) {
 }
 
 /** Attributes that depend on the user, not on the data. */
-const USER_STATE = new Set(['open', 'data-over', 'data-denied']);
+const USER_STATE = new Set(['open', 'data-over']);
 
 function morph(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) {

@@ -4,6 +4,7 @@ import { latestBatches, toBatch } from './batches.js';
 import { button, h } from './dom.js';
 import { hasRepositories } from './features.js';
 import { PRIORITIES, STAGES, select, viewHeading } from './parts.js';
+import { need } from './rights.js';
 import { to } from './router.js';
 
 const NAMES = ['text', 'stage', 'priority', 'label', 'assignee'];
@@ -28,7 +29,7 @@ export function toolbar(title, address, { under, paused, columns }) {
     [['', text], ...choices], address[name]);
   return [
     viewHeading(title, address.under && under, paused && h('span.warn', {}, 'Paused: no new tasks start'),
-      button('', paused ? 'resume' : 'pause', paused ? 'Resume' : address.under ? 'Pause' : 'Pause all', { node: under.id })),
+      button('', paused ? 'resume' : 'pause', paused ? 'Resume' : address.under ? 'Pause' : 'Pause all', { node: under.id, needs: need(paused ? 'resume' : 'pause', under.id) })),
     h('div.filters', { 'data-key': 'filters', role: 'group', 'aria-label': 'Filters' },
       h('input', { id: 'filter', type: 'search', value: address.text ?? '', placeholder: 'Filter by title', 'aria-label': 'Filter by title', maxlength: 200 }),
       filter('stage', 'Stage', Object.entries(STAGES).filter(([stage]) => stage !== 'landing' || hasRepositories()).map(([stage, [name]]) => [stage, name])),

@@ -2,7 +2,7 @@
 
 import { ApiError, call, upload, write } from './api.js';
 import { isImage, picture } from './attachments.js';
-import { button, draw, h, island, notify } from './dom.js';
+import { button, draw, h, island, notify, showError } from './dom.js';
 import { discard, hasDraft, keep, seenIn } from './drafts.js';
 import { bytes } from './format.js';
 import { PRIORITIES, select } from './parts.js';
@@ -21,12 +21,16 @@ const UPLOADING = ['not_before', 'in 365 days'];
 /** The key of the last form. Its state below lasts as long as its draft. */
 let formKey;
 let edited;
+/** The parent with which the form has opened. Its path may also fit a sibling with the same title. */
+let firstParent;
 /** The arguments of a creation whose response is missing, and the values that it had. */
 let unanswered;
 /** Whether `edited` is a task that this form has created and deferred. */
 let isHeld;
 /** The files to upload, by name. */
 const chosen = new Map();
+/** Those of them that `edited` has already. */
+const attached = new Set();
 /** The saves that are uploading files. Leaving the page would lose those, so the browser asks first. */
 let uploading = 0;
 addEventListener('beforeunload', (event) => {
@@ -60,6 +64,7 @@ export async function openForm({ task, under }) {
     parentId ? call('show', { node: parentId }) : null,
   ]);
   sheet.dataset.form = 'open';
+  firstParent = parent;
   const values = { ...valuesOf(task), under: parent?.path ?? '/' };
   const input = (text, name, attributes) => h('label', {}, text, h('input', { name, value: values[name], autocomplete: 'off', ...attributes }));
   const form = h('form.editor', { 'data-submit': 'save', 'data-key': task ? `edit task ${task.id}` : `new task ${under}` },
@@ -88,6 +93,7 @@ export async function openForm({ task, under }) {
   if (task || form.dataset.key !== formKey || !hasDraft(form)) {
     [edited, isHeld, unanswered] = [task, false, null];
     chosen.clear();
+    attached.clear();
   }
   formKey = form.dataset.key;
   if (hasDraft(form)) form.firstChild.after(h('p.meta', {}, 'This has the changes that you have not saved. Cancel discards them.'));
@@ -124,9 +130,24 @@ function leaveForm() {
   sheetContent.replaceChildren();
 }
 
+/** Take back the task that waits for its files, unless they are still being sent. The draft keeps what it had. */
+async function withdraw() {
+  if (!isHeld || uploading > 0) return;
+  const node = edited.id;
+  [edited, isHeld, unanswered] = [null, false, null];
+  attached.clear();
+  await write('cancel', { node, reason: 'its files were not attached' });
+  if ((await call('show', { node })).actions.includes('archive')) await write('archive', { node });
+  written();
+}
+
+// The event is queued, so the sheet may be showing something else by now.
+sheet.addEventListener('close', () => sheet.open || withdraw().catch(showError));
+
 export const actions = {
   new: () => openForm({ under: route().under }),
-  closeForm({ dataset, form }) {
+  async closeForm({ dataset, form }) {
+    await withdraw();
     if (dataset.discards) discard(form);
     if (!route().task) return sheet.close();
     leaveForm();
@@ -142,7 +163,7 @@ export const actions = {
   },
   /** After a failed upload or a lost response, the next try goes on with the item that exists by then. */
   async save(form) {
-    const [isNew, files] = [Boolean(form.elements.kind), [...chosen.values()]];
+    const [isNew, files] = [Boolean(form.elements.kind), [...chosen.values()].filter((file) => !attached.has(file))];
     if (!edited) edited = await create(form);
     const warnings = await update(edited.id, form);
     const [{ id }, mustRelease] = [edited, isHeld];
@@ -153,9 +174,10 @@ export const actions = {
         await upload(id, file).catch((error) => {
           throw Object.assign(error, { message: `${file.name} is not attached${mustRelease ? ', so the task waits' : ''}: ${error.message}` });
         });
-        if (chosen.get(file.name) === file) chosen.delete(file.name);
+        if (chosen.get(file.name) === file) attached.add(file);
       }
       if (mustRelease) await write('update', { node: id, set: [[UPLOADING[0], null]] });
+      if (edited?.id === id) isHeld = false;
     } finally {
       uploading -= 1;
     }
@@ -168,9 +190,10 @@ export const actions = {
   },
 };
 
-/** A date with a time is in the browser's zone; words such as "fri" are in the node's. */
+/** A date or time for the node, which reads it in the browser's zone. */
 function instant(text) {
-  if (!/^\d{4}-\d\d-\d\d \d\d:\d\d$/.test(text)) return text;
+  if (!text.trim() || text.endsWith(']')) return text.trim();
+  if (!/^\d{4}-\d\d-\d\d \d\d:\d\d$/.test(text)) return `${text} [${Intl.DateTimeFormat().resolvedOptions().timeZone}]`;
   const date = new Date(text.replace(' ', 'T'));
   // A browser takes 30 February for a day in March.
   if (Number.isNaN(date.getTime()) || localTime(date) !== text) throw new Error(`There is no such date or time: ${text}`);
@@ -210,7 +233,7 @@ function creation({ title, description, acceptance_criteria: criteria, goal, kin
     .filter(([, value]) => value.length);
   const what = goal ? { kind: 'task', breakdown: true } : { kind };
   const mustHold = what.kind === 'task' && chosen.size > 0;
-  return { title, ...what, priority, set: mustHold ? [...set, UPLOADING] : set, after: split(after), under };
+  return { title, ...what, priority, set: mustHold ? [...set, UPLOADING] : set, after: split(after), under: under === firstParent?.path ? firstParent.id : under };
 }
 
 /** Write what was changed here, all or nothing, and keep what others have changed. Returns the warnings. */

@@ -5,6 +5,7 @@ import { button, closeMenu, draw, h, openConfirmation, openMenu } from './dom.js
 import { defaultProject } from './form.js';
 import { duration, money, plural } from './format.js';
 import { watchingPlaces } from './presses.js';
+import { allowedAmong, need } from './rights.js';
 import { background, perform, route } from './router.js';
 
 const DAY_S = 86_400;
@@ -14,11 +15,14 @@ let edited;
 export function drawLimits() {
   const isPaused = background('stopped', 'show', { node: '/', answer: 'short' })?.status === 'paused';
   const container = document.getElementById('limits');
+  const budget = need('set_budget', route().under ?? '/');
+  const allowed = allowedAmong('header', ['add', budget, 'brake /', 'resume /']);
+  document.getElementById('new').hidden = !allowed.has('add');
   watchingPlaces(container, () => draw(container, [
-    button('', 'openBudget', 'Budget'),
+    allowed.has(budget) && button('', 'openBudget', 'Budget'),
     // After a plain pause, runs are still there to be stopped.
-    button('', 'askToStop', 'Stop all', { node: '/' }),
-    isPaused && button('.warn', 'resume', 'Paused: resume', { node: '/' }),
+    allowed.has('brake /') && button('', 'askToStop', 'Stop all', { node: '/' }),
+    isPaused && allowed.has('resume /') && button('.warn', 'resume', 'Paused: resume', { node: '/' }),
   ]));
 }
 

@@ -6,6 +6,7 @@ import { h } from './dom.js';
 import { isFiltered, toolbar } from './filters.js';
 import { time } from './format.js';
 import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
+import { need } from './rights.js';
 import { bulkBar } from './selection.js';
 
 const ORDER = ['stuck', 'review', 'claimed', 'ready', 'waiting', 'ended'];
@@ -21,7 +22,7 @@ export async function list(address) {
   ];
 }
 
-const checkbox = (action, text) => h('label.check', {}, h('input', { type: 'checkbox', 'data-change': action, 'aria-label': text }));
+const checkbox = (action, text, item) => h('label.check', {}, h('input', { type: 'checkbox', 'data-change': action, 'aria-label': text, 'data-needs': need('change', item) }));
 
 function group(name, data) {
   const [title] = COLUMNS[name];
@@ -31,7 +32,7 @@ function group(name, data) {
 }
 
 const row = (task) => h('li.task-row', { 'data-key': task.id, 'data-task': task.id },
-  checkbox('select', `Select ${task.title}`),
+  checkbox('select', `Select ${task.title}`, task.id),
   h('code', {}, task.short), stageIcon(task.stage), taskLink(task), reason(task),
   h('span.tags', {}, priorityBadge(task.priority), task.labels.map(label)),
   h('span.meta', {}, dueDate(task), task.parent && h('span.parent', {}, task.parent), owner(task), time(task.at)));

@@ -22,22 +22,21 @@ export const stripEscapes = (text) => text.replace(/\x1b\[[0-?]*[ -/]*[@-~]|\r(?
 export function logView(task, chosen, chosenForm) {
   const attempts = task.attempts.toReversed();
   if (!attempts.length) return h('p.none', {}, 'This task has not run yet.');
-  const attempt = Number(chosen) || attempts[0].attempt;
   // Which agent ran is known only once it has reported its usage.
-  const { agent, outcome } = attempts.find((item) => item.attempt === attempt) ?? {};
+  const { run, attempt, node_id: machine, agent, outcome } = attempts.find((item) => item.run === Number(chosen)) ?? attempts[0];
   const mayHaveEvents = Boolean(agent) || outcome === 'running';
   const form = chosenForm in FORMS ? chosenForm : mayHaveEvents ? 'transcript' : 'raw';
   return [
     h('div.log-bar', {},
       select({ 'aria-label': 'Run', 'data-change': 'chooseAttempt' },
-        attempts.map((item) => [item.attempt, `Run ${item.run}: ${item.outcome}, ${item.by}`]), attempt),
+        attempts.map((item) => [item.run, `Run ${item.run}: ${item.outcome}, ${item.by}`]), run),
       h('div.actions', {}, segments('log', FORMS, form),
-        button('', 'downloadLog', 'Download', { node: task.id, attempt, name: `${task.short}-${attempt}.log` }))),
-    island('div', `${task.id} ${attempt} ${form}`, (element) => follow(element, task.id, attempt, form === 'transcript')),
+        button('', 'downloadLog', 'Download', { node: task.id, attempt, machine, name: `${task.short}-${attempt}.log` }))),
+    island('div', `${task.id} ${attempt} ${machine} ${form}`, (element) => follow(element, { node: task.id, attempt, machine }, form === 'transcript')),
   ];
 }
 
-async function follow(element, node, attempt, transcript) {
+async function follow(element, run, transcript) {
   const lines = h('pre.log', { tabindex: '0', role: 'region', 'aria-label': 'Output' });
   const status = h('p.meta', {}, 'Loading…');
   element.append(lines, status);
@@ -46,7 +45,7 @@ async function follow(element, node, attempt, transcript) {
   let isCut = false;
   while (element.isConnected) {
     try {
-      const chunk = await call('task_log', { node, attempt, part, after, transcript, lines: TAIL_LINES });
+      const chunk = await call('task_log', { ...run, part, after, transcript, lines: TAIL_LINES });
       const { text, entries, place: offset, over } = chunk;
       part = chunk.part;
       const isTail = transcript ? offset > RESPONSE_BYTES_MAX || entries.length === TAIL_LINES : new Blob([text]).size < offset;
@@ -88,12 +87,12 @@ function appendEntry(lines, text, kind) {
 
 export const actions = {
   chooseAttempt({ value }) {
-    location.hash = to({ attempt: value });
+    location.hash = to({ run: value });
   },
-  async downloadLog({ dataset: { node, attempt, name } }) {
+  async downloadLog({ dataset: { node, attempt, machine, name } }) {
     const parts = [];
     for (let after = 0; ;) {
-      const { text, place: offset, over } = await call('task_log', { node, attempt: Number(attempt), after });
+      const { text, place: offset, over } = await call('task_log', { node, attempt: Number(attempt), machine, after });
       parts.push(text);
       if (over || !text) break;
       after = offset;

@@ -1,5 +1,6 @@
 // The entry point: it maps addresses to views, and clicks and forms to actions.
 
+import * as actions from './actions.js';
 import * as alerts from './alerts.js';
 import { follow, signIn } from './api.js';
 import * as attachments from './attachments.js';
@@ -23,8 +24,8 @@ import * as overview from './overview.js';
 import { empty } from './parts.js';
 import { asOnePress, watchingPlaces } from './presses.js';
 import { queue } from './queue.js';
-import { followRights, loadRights, restrict } from './rights.js';
-import { changed, refresh, route, start } from './router.js';
+import { restrict } from './rights.js';
+import { changed, route, start } from './router.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
 import * as sidebar from './sidebar.js';
@@ -46,7 +47,7 @@ const VIEWS = {
   tenants: tenants.tenants,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, batch, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
+  actions, alerts, attachments, batch, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
   log, notes, overview, search, selection, sidebar, task, tenants, tree,
 ].map((module) => module.actions));
 
@@ -60,7 +61,7 @@ async function render(address) {
   if (key !== drawnKey) selection.clear();
   let content;
   try {
-    [content] = await Promise.all([view(address), task.showTask(address), loadRights()]);
+    [content] = await Promise.all([view(address).then(restrict), task.showTask(address)]);
   } catch (error) {
     if (error.status === 401) {
       task.closeSheet();
@@ -72,13 +73,15 @@ async function render(address) {
     content = empty('This view cannot be shown', error.message, h('a.link', { href: '#/overview' }, 'Go to the overview'));
   }
   if (route().view !== address.view) return true;
-  if (key !== drawnKey) main.replaceChildren();
+  if (key !== drawnKey) {
+    main.replaceChildren();
+    main.scrollTo(0, 0);
+  }
   drawnKey = key;
   main.dataset.view = address.view;
   watchingPlaces(main, () => {
     draw(main, content);
     selection.sync();
-    restrict();
   });
   sidebar.drawSidebar(address);
   limits.drawLimits();
@@ -87,7 +90,7 @@ async function render(address) {
 
 /** Run an action, unless its control is running it already. */
 async function run(name, element) {
-  if (element.isRunning || 'denied' in element.dataset) return;
+  if (element.isRunning) return;
   element.isRunning = true;
   try {
     await asOnePress(() => ACTIONS[name](element));
@@ -115,6 +118,5 @@ document.addEventListener('submit', (event) => {
 addEventListener('hashchange', () => location.hash.startsWith('#mesh_') && location.reload());
 // A used code fails, for example after going back. The token from its first use is then still valid.
 await signIn().catch(() => {});
-followRights(refresh);
 start(render);
 follow(changed);

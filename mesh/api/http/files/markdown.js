@@ -20,13 +20,14 @@ export const markdown = (text) => island('div.markdown', text, (element) => {
   else append(element, parser.parse(text, {}));
 });
 
-/** The beginning of Markdown text without its markup, for a line in a list. */
-export const excerpt = (text) => parser.parse(text.slice(0, EXCERPT_CHARACTERS), {})
-  .map(({ children, content }) => children?.map((token) => (token.type.endsWith('break') ? ' ' : token.content)).join('') ?? content)
-  .join(' ').trim();
+/** Text that was not written as Markdown, which would turn `2*15*10` into 21510. */
+export const asWritten = (text) => h('p.text', {}, text);
+
+/** The beginning of a text, for a line in a list. */
+export const excerpt = (text) => text.slice(0, EXCERPT_CHARACTERS);
 
 /** Text that may be a program's output: a traceback keeps its lines and scrolls. */
-export const output = (text) => (text.trim().includes('\n') ? h('pre.output', { tabindex: '0' }, text.trimEnd()) : h('p.text', {}, text));
+export const output = (text) => (text.trim().includes('\n') ? h('pre.output', { tabindex: '0' }, text.trimEnd()) : asWritten(text));
 
 function append(root, tokens) {
   const stack = [root];

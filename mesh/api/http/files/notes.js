@@ -3,16 +3,20 @@
 import { button, h } from './dom.js';
 import { sendText } from './drafts.js';
 import { plural } from './format.js';
+import { need } from './rights.js';
 import { perform, refresh } from './router.js';
 
 const QUOTED_MAX = 200;
-/** By stage: the button, and the call that takes a text to the next agent. */
+/** By stage: the node's action, the button, and the call that takes a text to the next agent. */
 const REQUESTS = {
-  review: ['Request changes', (node, reject, commit) => ['review', { node, commit, reject, person: true }]],
-  landing: ['Take back and request changes', (to, text) => ['tell', { to, text, now: true }]],
-  done: ['Reopen and request changes', (node, reason) => ['reopen', { node, reason }]],
-  other: ['Send to its agent', (to, text) => ['tell', { to, text }]],
+  review: ['reject', 'Request changes', (node, reject, commit) => ['review', { node, commit, reject, person: true }]],
+  landing: ['interrupt', 'Take back and request changes', (to, text) => ['tell', { to, text, now: true }]],
+  done: ['reopen', 'Reopen and request changes', (node, reason) => ['reopen', { node, reason }]],
+  other: ['message', 'Send to its agent', (to, text) => ['tell', { to, text }]],
 };
+
+const requestOf = (stage) => REQUESTS[stage] ?? REQUESTS.other;
+export const needOfNotes = ({ id, stage }) => need(requestOf(stage)[0], id);
 
 const storageKey = (node) => `mesh-notes ${node}`;
 /** A task's drafts by place. A place names its commit, so a draft outlasts a newer delivery. */
@@ -59,16 +63,30 @@ export function clearNotes(node) {
   refresh();
 }
 
-export const notesBar = ({ id: node, stage, fields }) => hasNotes(node) && h('div.notes-bar', { 'data-key': 'notes' },
-  h('span', {}, `${plural(Object.keys(draftsOf(node)).length, 'line comment')}, not sent`),
-  button('.ghost', 'discardNotes', 'Discard', { node }),
-  button('.primary', 'sendNotes', (REQUESTS[stage] ?? REQUESTS.other)[0], { node, at: stage, commit: fields.delivered?.commit }));
+export function notesBar(task) {
+  const { id: node, stage, fields } = task;
+  const commit = fields.delivered?.commit;
+  const drafts = Object.entries(draftsOf(node));
+  // The diff has no line for a comment on another commit.
+  const earlier = drafts.filter(([place]) => !commit || !place.endsWith(`${commit.slice(0, 10)})`));
+  return drafts.length > 0 && h('div.notes-bar', { 'data-key': 'notes' },
+    earlier.length > 0 && h('ul.earlier-notes', {}, earlier.map(([place, { text }]) => h('li', { 'data-key': `note ${place}` },
+      h('div', {}, h('code', {}, place), h('p.text', {}, text)),
+      button('.ghost', 'dropNote', '✕', { node, place }, { 'aria-label': `Discard the comment on ${place}` })))),
+    h('span', {}, `${plural(drafts.length, 'line comment')}, not sent`),
+    button('.ghost', 'discardNotes', 'Discard', { node }),
+    button('.primary', 'sendNotes', requestOf(stage)[1], { node, at: stage, commit, needs: needOfNotes(task) }));
+}
 
 export const actions = {
   discardNotes: ({ dataset }) => clearNotes(dataset.node),
+  dropNote({ dataset: { node, place } }) {
+    localStorage.setItem(storageKey(node), JSON.stringify({ ...draftsOf(node), [place]: undefined }));
+    refresh();
+  },
   async sendNotes({ dataset: { node, at, commit } }) {
     const form = document.querySelector('[data-submit="reject"]');
-    const [, request] = REQUESTS[at] ?? REQUESTS.other;
+    const [, , request] = requestOf(at);
     const send = (text) => perform(...request(node, withNotes(node, text), commit), ({ outlook }) => (outlook ? `Sent: ${outlook}` : 'Changes requested'));
     if (await (form ? sendText(form, send) : send())) clearNotes(node);
   },

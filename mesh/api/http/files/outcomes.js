@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { sentence, time } from './format.js';
-import { markdown } from './markdown.js';
+import { asWritten, markdown } from './markdown.js';
 import { external, pullBadge, pullText, stateIcon } from './pulls.js';
 
 /** The short name and the tone of each landing status. */
@@ -54,7 +54,7 @@ export const judgement = ({ verdict, summary, by, at, commit, evidence, criteria
   h('h3', {}, `Goal ${summary}`, commit && h('code.meta', {}, commit.slice(0, 10))),
   by ? h('p.meta', {}, `${by}, `, time(at)) : h('p.meta', {}, 'Nobody has checked its present result against its criteria.'),
   criteriaList({ criteria, evidence }),
-  evidence && markdown(evidence));
+  evidence && asWritten(evidence));
 
 /** Counts by landing status, as text. */
 export const landingCounts = ({ landings: { checked = 0, ...others }, changed_tests: tests, changed_checks: checks }) => Object

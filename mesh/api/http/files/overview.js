@@ -1,5 +1,6 @@
 // The overview: what has happened since the last visit, and the inbox of what needs a person.
 
+import { actionButton } from './actions.js';
 import { alertLine, staleLine } from './alerts.js';
 import { call, write } from './api.js';
 import { batches, batchesLast } from './batches.js';
@@ -10,15 +11,16 @@ import { sendText } from './drafts.js';
 import { hasRepositories } from './features.js';
 import { finishedWork, goalState } from './finished.js';
 import { compact, costOf, duration, lastLine, plural, sentence, time } from './format.js';
-import { excerpt, markdown } from './markdown.js';
+import { asWritten, excerpt } from './markdown.js';
 import { budget } from './mesh.js';
+import { hasNotes } from './notes.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
 import { composer, count, figure, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { allowances, costliest, models, progress } from './progress.js';
 import { stacked } from './pulls.js';
 import { keyOf, questionBody, questionRows } from './questions.js';
 import { pullRow } from './queue.js';
-import { may } from './rights.js';
+import { allowedAmong, need } from './rights.js';
 import { background, perform, refresh, to, toTask } from './router.js';
 import { service, trouble } from './service.js';
 import { tenantTable } from './tenants.js';
@@ -91,7 +93,7 @@ export async function overview({ under, since }) {
     alerts,
     report?.tenant?.wait && h('p.alerts.stale', { 'data-key': 'tenant', role: 'status' }, `This tenant starts no further task: ${report.tenant.wait.message}.`),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
-      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', hasRepositories() ? 'in review or landing' : 'in review'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', may('retry', under ?? '/') ? 'for you' : 'for a person']]
+      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', hasRepositories() ? 'in review or landing' : 'in review'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', allowedAmong('changes', [need('change', under ?? '/')]).size > 0 ? 'for you' : 'for a person']]
         .filter(([name]) => shownColumns(columns).includes(name))
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
@@ -213,8 +215,8 @@ function inbox(causes, questions, questionsShown, reviews, pulls, stuck, under) 
     ['Conflicts', conflicted(under), conflictItem],
     ['Paused workers', obstacles.filter(isWorker), causeItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
-      blocked.filter(hasFailed).length > 1 && button('.ghost', 'askToRetry', 'Retry all failed', { node: under })],
-    ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
+      blocked.filter(hasFailed).length > 1 && button('.ghost', 'askToRetry', 'Retry all failed', { node: under, needs: need('change', under ?? '/') })],
+    ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read', { needs: need('change', messages[0]?.id) })],
   ].map(([title, entries, row, total = entries.length, control, rest = total - SHOWN_MAX, room = SHOWN_MAX]) => ({ title, entries: entries.slice(0, room), row, total, control, rest }));
   return {
     total: groups.reduce((sum, group) => sum + group.total, 0),
@@ -238,7 +240,8 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
     task.holdsUp > 0 && tag(`holds up ${plural(task.holdsUp, 'task')}`, 'warn')],
   [
     h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
-    button('', 'approve', task.about === 'goal' ? 'Accept as met' : 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
+    // An approval posts the line comments, which only the task's own page shows.
+    !hasNotes(task.id) && button('', 'approve', task.about === 'goal' ? 'Accept as met' : 'Approve', { node: task.id, commit: task.commit, needs: need('approve', task.id) }, { 'aria-label': `Approve ${task.title}` }),
   ],
   task.about === 'files' && h('p.warn', {}, task.files.join(', ')),
   task.verdict && h('p.summary', {}, h('span.good', {}, 'Passed its review. '), excerpt(task.verdict.text ?? '')),
@@ -258,14 +261,14 @@ const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(/(paused|slowe
 const stuckItem = (task) => item(`stuck ${task.id}`, stageIcon(task.stage),
   [taskLink(task), h('span.meta', {}, task.parent && `in ${task.parent}, `, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, task.at && time(task.at))],
   hasFailed(task)
-    ? button('', 'retry', 'Retry', { node: task.id }, { 'aria-label': `Retry ${task.title}` })
-    : button('', 'setStatus', 'Unblock', { node: task.id, status: 'pending', seen: task.stage }, { 'aria-label': `Unblock ${task.title}` }),
+    ? button('', 'retry', 'Retry', { node: task.id, needs: need('redrive', task.id) }, { 'aria-label': `Retry ${task.title}` })
+    : actionButton('unblock', task, { 'aria-label': `Unblock ${task.title}` }),
   h('p.summary', {}, task.error ? lastLine(task.error) : sentence((task.why ?? '').replace(/^is /, ''))));
 
 const messageItem = ({ id, from, text, at }) => item(`message ${id}`, icon(MESSAGE_ICON),
   [h('span.title', {}, from), h('span.meta', {}, time(at))],
-  replyingTo !== id && button('', 'startReply', 'Reply', { message: id }, { 'aria-label': `Reply to ${from}` }),
-  markdown(text),
+  replyingTo !== id && button('', 'startReply', 'Reply', { message: id, needs: need('add', '/') }, { 'aria-label': `Reply to ${from}` }),
+  asWritten(text),
   replyingTo === id && composer('reply', id, `Reply to ${from}`, h('button.primary', {}, 'Send'), { message: id, to: from }));
 
 export const actions = {

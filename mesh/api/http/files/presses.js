@@ -13,6 +13,8 @@ const NOTICING_MS = 700;
 
 /** The last press: the place of its control or link, none for a key, and when its action has ended. */
 let last;
+/** The menu that was open when a pointer last went down. */
+let menuAtPress;
 /** When each control has last taken the place of another, by its purpose. */
 const arrivals = new Map();
 
@@ -50,6 +52,10 @@ export async function asOnePress(action) {
   }
 }
 
+addEventListener('pointerdown', () => {
+  menuAtPress = document.querySelector(':popover-open');
+}, true);
+
 // Scripts, and the assistive tools that use them, do not aim.
 addEventListener('click', (event) => {
   if (!event.isTrusted) return;
@@ -66,6 +72,8 @@ addEventListener('click', (event) => {
   }
   event.preventDefault();
   event.stopPropagation();
+  // The browser has closed the menu that the first press of a double tap had opened.
+  if (isDouble && !isKey) menuAtPress?.togglePopover(true);
   if (!isDouble) showError({ message: 'The page has just changed under your press, so nothing was done' });
 }, true);
 

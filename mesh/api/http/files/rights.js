@@ -1,104 +1,37 @@
-// A caller sees only the controls that they may use. The node checks every request all the same.
+// A caller sees only the controls that they may use. The node says which those are.
+//
+// A control names what it needs in `data-needs`: an action, and perhaps its item and a part of that.
 
 import { call } from './api.js';
+import { background } from './router.js';
 
-const ANSWER = ['COMMENT WRITE'];
-const REVIEW = ['APPROVE CLAIM', 'PLAN WRITE'];
-const WRITE = ['WRITE'];
-/** For each action that writes: the sets of permissions, of which the caller needs one. */
-const NEEDS = {
-  acknowledge: WRITE,
-  addChild: ['CREATE'],
-  answer: ANSWER,
-  approve: REVIEW,
-  archive: ['ARCHIVE'],
-  askToRetry: WRITE,
-  askToStop: WRITE,
-  attach: ['CREATE'],
-  bulkMenu: WRITE,
-  cancel: WRITE,
-  claim: ['CLAIM'],
-  comment: ['COMMENT'],
-  confirm: [...ANSWER, 'COMMENT APPROVE'],
-  dismissStub: ['WRITE CLAIM'],
-  edit: WRITE,
-  editSubtask: ['PLAN WRITE'],
-  labelMenu: WRITE,
-  markRead: WRITE,
-  moveMenu: ['WRITE', 'CLAIM'],
-  new: ['CREATE'],
-  openBudget: ['PLAN'],
-  pause: WRITE,
-  priorityMenu: WRITE,
-  reject: REVIEW,
-  resolveConflict: WRITE,
-  restore: WRITE,
-  resume: WRITE,
-  retry: WRITE,
-  revert: WRITE,
-  select: WRITE,
-  selectGroup: WRITE,
-  sendNotes: ['CREATE'],
-  setStatus: WRITE,
-  startReply: ['CREATE'],
-  tell: ['CREATE'],
-  waive: WRITE,
-};
-/** The most items that one request asks about. */
-const ITEMS_MAX = 500;
-/** How long the rights are cached. Grants seldom change. */
-const KEPT_MS = 10_000;
+export const need = (...words) => words.filter(Boolean).join(' ');
 
-let rights = { root: [], anywhere: [], items: {} };
-let readAt = -Infinity;
-const asked = new Set();
-let onNews;
+/** For each need, `is_allowed` and the `reason` why not. */
+export const verdicts = async (needs) => (needs.length > 0 ? call('page_rights', { actions: needs }) : []);
 
-/** Read the caller's rights, unless they are recent. */
-export async function loadRights() {
-  if (performance.now() - readAt < KEPT_MS) return;
-  rights = await call('page_rights', { items: [...asked].slice(-ITEMS_MAX) });
-  readAt = performance.now();
-}
-
-const covers = (held, sets) => sets.some((set) => set.split(' ').every((name) => held.includes(name)));
-
-/** Whether the caller has one of the `sets` of permissions on an item; without an item, anywhere. */
-function has(sets, item) {
-  if (covers(rights.root, sets)) return true;
-  if (item === '/' || !covers(rights.anywhere, sets)) return false;
-  if (!item) return true;
-  // Only a member that is confined to subtrees gets here.
-  if (!asked.has(item)) {
-    asked.add(item);
-    if (asked.size > ITEMS_MAX) asked.delete(asked.values().next().value);
-    readAt = -Infinity;
-    queueMicrotask(onNews);
+/** Return `content` without the controls that the caller may not use. The view of a `task` has its actions already. */
+export async function restrict(content, task) {
+  const tree = document.createElement('div');
+  tree.append(...[content].flat(Infinity).filter(Boolean));
+  const controls = [...tree.querySelectorAll('[data-needs]')];
+  const allowed = new Set(task?.actions.map((action) => need(action, task.id)));
+  const open = [...new Set(controls.map(({ dataset }) => dataset.needs))].filter((one) => !allowed.has(one));
+  for (const [index, verdict] of (await verdicts(open)).entries()) if (verdict.is_allowed) allowed.add(open[index]);
+  for (const control of controls.filter(({ dataset }) => !allowed.has(dataset.needs))) {
+    const { form } = control;
+    control.remove();
+    if (form && !form.querySelector('button')) form.remove();
   }
-  return covers(rights.items[item] ?? [], sets);
+  for (const card of tree.querySelectorAll('.card')) card.draggable = Boolean(card.querySelector('[data-needs]'));
+  return [...tree.childNodes];
 }
 
-export const may = (action, item) => has(NEEDS[action], item);
+const lastAllowed = new Map();
 
-/** The permissions for a yes to a confirmation with `approvers`; null for the usual ones. */
-export const needsOfYes = (approvers) => (approvers ? 'COMMENT APPROVE' : null);
-
-export const mayAnswer = (question) => may(question.confirmation || question.repeat ? 'confirm' : 'answer', question.task.id);
-
-/** Mark the controls that the caller may not use. `data-needs` replaces the permissions of the action. */
-export function restrict() {
-  for (const element of document.querySelectorAll('[data-act], [data-submit], [data-change]')) {
-    const { act, submit, change, node, needs } = element.dataset;
-    const sets = needs ? [needs] : NEEDS[act ?? submit ?? change];
-    if (!sets) continue;
-    const item = node ?? element.closest('[data-task]')?.dataset.task ?? element.closest('#sheet')?.dataset.item;
-    (element.closest('label.upload') ?? element).toggleAttribute('data-denied', !has(sets, item));
-  }
-  for (const card of document.querySelectorAll('.card[data-task]')) card.draggable = may('moveMenu', card.dataset.task);
-}
-
-/** Keep the page's controls in line with the caller's rights; `refresh` draws the page again. */
-export function followRights(refresh) {
-  onNews = refresh;
-  new MutationObserver(restrict).observe(document.body, { childList: true, subtree: true });
+/** The set of those `needs` that were allowed when the background query `name` last returned. */
+export function allowedAmong(name, needs) {
+  const found = needs.length > 0 ? background(name, 'page_rights', { actions: needs }) : [];
+  if (found) lastAllowed.set(name, new Set(needs.filter((_, index) => found[index].is_allowed)));
+  return lastAllowed.get(name) ?? new Set();
 }

@@ -27,7 +27,7 @@ export function to(changes, base = route()) {
   return `#/${view}${query.size ? `?${query}` : ''}`;
 }
 
-export const toTask = (task, tab = null) => to({ task, tab, attempt: null, log: null });
+export const toTask = (task, tab = null) => to({ task, tab, run: null, log: null });
 
 export function start(renderer) {
   render = renderer;
@@ -126,7 +126,7 @@ export function written() {
 export async function perform(operation, args, message, undo) {
   try {
     const { data, warnings = [] } = await write(operation, args);
-    notify([message instanceof Function ? message(data) : message, ...warnings].join('. '), undo);
+    notify([message instanceof Function ? await message(data) : message, ...warnings].join('. '), undo);
     written();
     return data;
   } catch (error) {

@@ -17,7 +17,7 @@ const selected = new Set();
 const selectedText = () => plural(selected.size, 'task');
 const rowsIn = (container) => [...container.querySelectorAll('[data-task]')];
 
-export const bulkBar = () => h('div.bulk', { 'data-key': 'bulk', role: 'group', 'aria-label': 'Selected tasks', hidden: !selected.size },
+export const bulkBar = () => h('div.bulk', { 'data-key': 'bulk', 'data-needs': 'change', role: 'group', 'aria-label': 'Selected tasks', hidden: !selected.size },
   h('b', { role: 'status' }, `${selected.size} selected`),
   Object.keys(BULK).map((name) => button('.ghost', 'bulkMenu', name, { name })),
   button('.ghost', 'priorityMenu', 'Priority'), button('.ghost', 'labelMenu', 'Label'),

@@ -5,7 +5,7 @@ import { button, closeMenu, draw, h, notify, openPrompt } from './dom.js';
 import { hasRepositories } from './features.js';
 import { isObstacle } from './outcomes.js';
 import { icon } from './parts.js';
-import { may, mayAnswer } from './rights.js';
+import { allowedAmong, need } from './rights.js';
 import { background, refresh, to } from './router.js';
 import { tenantSearch } from './tenants.js';
 
@@ -20,6 +20,8 @@ export const NAVIGATION = {
   tree: ['Tree', 't', 'M3 2.5v9.5h4M3 6.5h4M9.5 6.5h4M9.5 12h4'],
 };
 const SAVED_KEY = 'mesh-views';
+/** The decisions whose rights are asked for. Further ones count like the last of these. */
+const TRIED_MAX = 200;
 const SAVED_MAX = 30;
 const PROJECTS_MAX = 20;
 
@@ -60,12 +62,17 @@ const group = (title, items) => items.length > 0 && h('div.group', { 'data-key':
 
 /** The number of questions, reviews and obstacles that wait for a person, and that the caller may settle. */
 function waitingDecisions() {
-  const questions = (background('questions', 'questions') ?? []).filter(mayAnswer);
-  const reviews = (background('reviews', 'review') ?? []).filter(({ id }) => may('approve', id));
-  const obstacles = (background('obstacles', 'causes') ?? []).filter(isObstacle)
-    .filter(({ tasks }) => (tasks.length ? tasks.some(({ id }) => may('retry', id)) : may('retry', '/')));
   // A request for files is also a question.
-  return obstacles.length + questions.length + reviews.filter(({ awaits, about }) => awaits.includes('person') && about !== 'files').length;
+  const reviews = (background('reviews', 'review') ?? []).filter(({ awaits }) => awaits.includes('person'));
+  const questions = (background('questions', 'questions') ?? []).filter(({ task }) => !reviews.some(({ id }) => id === task.id));
+  const needs = [
+    ...(background('obstacles', 'causes') ?? []).filter(isObstacle).map(({ tasks }) => need('change', tasks[0]?.id ?? '/')),
+    ...reviews.map(({ id }) => need('approve', id)),
+    ...questions.map(({ task, id }) => need('answer', task.id, id)),
+  ];
+  const tried = needs.slice(0, TRIED_MAX);
+  const allowed = allowedAmong('decisions', tried);
+  return tried.filter((one) => allowed.has(one)).length + (allowed.has(tried.at(-1)) ? needs.length - tried.length : 0);
 }
 
 function store(views) {

@@ -1,11 +1,12 @@
 // The sheet that shows one task or other item, with the decision that it waits for.
 
+import { PLAIN, actionButton } from './actions.js';
 import { call } from './api.js';
 import { attachments, isAttachment } from './attachments.js';
 import { breakdown } from './breakdown.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { messageBox, revertBox } from './corrections.js';
-import { answerForm, questionText, requireUntaken } from './decisions.js';
+import { answerForm, questionText } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
 import { sendText } from './drafts.js';
@@ -13,12 +14,13 @@ import { emittedSection } from './emitted.js';
 import { openForm } from './form.js';
 import { compact, costOf, duration, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
-import { markdown, output } from './markdown.js';
+import { asWritten, markdown, output } from './markdown.js';
 import { hasNotes, notesBar } from './notes.js';
 import { criteriaList, judgement, outcome, pullRequest, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
 import { watchingPlaces } from './presses.js';
 import { pullReason } from './pulls.js';
+import { need, restrict } from './rights.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
 import { discardedStepSection, inputSection, resultText, stepErrorSection, stepSection, unreadSection } from './values.js';
@@ -43,7 +45,7 @@ const REQUESTS = {
 const MARKERS = new Set(['judgement', 'revert']);
 let shownId;
 
-export async function showTask({ task: node, tab, attempt, log }) {
+export async function showTask({ task: node, tab, run, log }) {
   if (sheet.dataset.form) return;
   if (!node) {
     closeSheet();
@@ -58,7 +60,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
     location.hash = toTask(null);
     return;
   }
-  const showAll = (ids = []) => Promise.all(ids.slice(0, RELATED_MAX).map((id) => call('show', { node: id }).catch(() => ({ id }))));
+  const showAll = (ids = []) => Promise.all(ids.slice(0, RELATED_MAX).map((id) => call('show', { node: id, answer: 'short' }).catch(() => ({ id }))));
   const [needs, neededBy, children, files, reviews] = await Promise.all([
     showAll(task.fields.depends_on),
     showAll(task.needed_by),
@@ -66,12 +68,6 @@ export async function showTask({ task: node, tab, attempt, log }) {
     task.stage ? call('file_list', { node }) : [],
     ['review', 'needs_answer'].includes(task.stage) ? call('review', { node }) : [],
   ]);
-  // The user may have closed the sheet or opened something else meanwhile.
-  if (sheet.dataset.form || route().task !== node || (shownId && !sheet.open)) return;
-  const isNew = shownId !== task.id;
-  if (isNew) sheetContent.replaceChildren();
-  shownId = task.id;
-  sheet.dataset.item = task.id;
   const article = h('article', {},
     topBar(task),
     h('div.main', {},
@@ -79,17 +75,23 @@ export async function showTask({ task: node, tab, attempt, log }) {
       decision(task, reviews.find(({ id }) => id === task.id)),
       waiting(task),
       outcome(task),
-      task.late_results?.map(lateResult),
+      task.late_results?.map((late) => lateResult(task, late)),
       messageBox(task),
       revertBox(task),
       verdict(task, reviews.find(({ id }) => id === task.id)),
-      tabs(task, files, tab, attempt, log),
+      tabs(task, files, tab, run, log),
       notesBar(task)),
-    h('div.side', {}, properties(task), controls(task),
+    h('div.side', {}, properties(task), controls(task, children),
       related('Depends on', needs, task.fields.depends_on?.length, (other) => waiver(task, other)),
       related('Blocks', neededBy, task.needed_by?.length),
       related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id)), task.children)));
-  watchingPlaces(sheetContent, () => draw(sheetContent, article));
+  const content = await restrict(article, task);
+  // The user may have closed the sheet or opened something else meanwhile.
+  if (sheet.dataset.form || route().task !== node || (shownId && !sheet.open)) return;
+  const isNew = shownId !== task.id;
+  if (isNew) sheetContent.replaceChildren();
+  shownId = task.id;
+  watchingPlaces(sheetContent, () => draw(sheetContent, content));
   if (!sheet.open) sheet.showModal();
   // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
@@ -123,8 +125,9 @@ function decision(task, review) {
   const request = REQUESTS[task.wait?.code === 'judge' ? 'judge' : review?.about];
   if (request) {
     const [title, approve, reject, placeholder] = request;
-    return callout(title, criteria, review?.result && markdown(review.result), review?.document && longResult(review.document),
-      composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id, about: review?.about })], { node: task.id }));
+    return callout(title, criteria, review?.result && resultText(task, review.result), review?.document && longResult(task, review.document),
+      composer('reject', task.id, placeholder, [h('button', { 'data-needs': need('reject', task.id) }, reject),
+        button('.primary', 'approve', approve, { node: task.id, about: review?.about, needs: need('approve', task.id) })], { node: task.id }));
   }
   if (task.stage === 'needs_answer') {
     const open = task.questions.filter(({ answer }) => !answer);
@@ -132,7 +135,7 @@ function decision(task, review) {
   }
   if (task.stage === 'failed') {
     return callout(sentence(task.status), task.failure && output(task.failure),
-      h('div.actions', {}, button('.primary', 'retry', 'Retry', { node: task.id })));
+      h('div.actions', {}, button('.primary', 'retry', 'Retry', { node: task.id, needs: need('redrive', task.id) })));
   }
   if (!review) return null;
   const data = { node: task.id, about: review.about, ...(review.commit && { commit: review.commit }) };
@@ -140,14 +143,15 @@ function decision(task, review) {
     h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
     criteria,
-    review.result && markdown(review.result),
-    review.document && longResult(review.document),
+    review.result && resultText(task, review.result),
+    review.document && longResult(task, review.document),
     review.subtasks.length > 0 && breakdown(review.subtasks),
     review.verdict && h('div.verdict', { 'data-key': 'verdict' },
       h('p', {}, h('b.good', {}, 'Passed its review'), ' ', h('span.meta', {}, `by ${review.verdict.by}`)),
-      review.verdict.text && markdown(review.verdict.text)),
+      review.verdict.text && asWritten(review.verdict.text)),
     composer('reject', task.id, review.about === 'breakdown' ? 'What should change? With Approve, this goes to the subtasks’ agents' : 'What should the next attempt change?',
-      [h('button', { formnovalidate: hasNotes(task.id) }, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
+      [h('button', { formnovalidate: hasNotes(task.id), 'data-needs': need('reject', task.id) }, 'Request changes'),
+        button('.primary', 'approve', 'Approve', { ...data, needs: need('approve', task.id) })], data));
 }
 
 /** Whether a goal is met, unless `decision` shows the same text. */
@@ -164,16 +168,16 @@ function waiting({ wait, unserved, stage, pull_request: pull }) {
     wait.code === 'pull_request' && pull ? [pullRequest(pull), h('p.wait', {}, `It ${pullReason(wait)}`)] : waitText(wait));
 }
 
-const lateResult = ({ by, at, text, document: long }) => h('section.callout', { 'data-key': `late ${by} ${at}`, 'data-tone': 'plain' },
-  h('h3', {}, `Late result from ${by}`, h('span.meta', {}, time(at))), text && markdown(text), long && longResult(long));
+const lateResult = (task, { by, at, text, document: long }) => h('section.callout', { 'data-key': `late ${by} ${at}`, 'data-tone': 'plain' },
+  h('h3', {}, `Late result from ${by}`, h('span.meta', {}, time(at))), text && resultText(task, text), long && longResult(task, long));
 
-function tabs(task, files, chosen, attempt, form) {
+function tabs(task, files, chosen, run, form) {
   const attached = files.filter(isAttachment);
   const hasChanges = task.fields.delivered?.commit || files.some(isEvidence);
   const panes = Object.entries({
     activity: ['Activity', () => activity(task)],
     changes: hasChanges && ['Changes', () => changes(task, files)],
-    log: task.stage && ['Log', () => logView(task, attempt, form)],
+    log: task.stage && ['Log', () => logView(task, run, form)],
     files: task.stage && [['Files', attached.length > 0 && count(attached.length)], () => attachments(task, attached)],
     history: ['History', () => history(task)],
   }).filter(([, pane]) => pane);
@@ -189,30 +193,31 @@ const bodyParts = (fields) => Object.keys(fields).filter((name) => BODY.test(nam
   .sort((a, b) => a.localeCompare(b, 'en', { numeric: true })).map((name) => plain(fields[name]));
 
 /** A result of several lines is stored as a document of its own. */
-const longResult = (node) => island('div.long-result', node, async (element) => {
+const longResult = (task, node) => island('div.long-result', node, async (element) => {
   element.tabIndex = 0;
-  draw(element, resultText(bodyParts((await call('show', { node })).fields).join('')));
+  draw(element, resultText(task, bodyParts((await call('show', { node })).fields).join('')));
 });
 
 function activity(task) {
   const { fields, result, alternates } = task;
   const body = bodyParts(fields);
+  const isVerbatim = ['result', 'message'].includes(task.kind);
   const section = (name) => h('div.description', { 'data-key': `field ${name}` },
     name !== 'description' && name !== 'body' && h('h3', {}, sentence(name.replaceAll('_', ' '))),
-    name === 'body' && body.length > 1 ? markdown(body.join('')) : mergedText(task.id, name, plain(fields[name])));
+    name === 'body' && (isVerbatim || body.length > 1) ? (isVerbatim ? asWritten : markdown)(body.join('')) : mergedText(task.id, name, plain(fields[name])));
   return [
     MERGED_FIELDS.filter((name) => fields[name]).map(section),
     inputSection(task),
     emittedSection(task),
     result && [result, ...alternates].map((item, index) => (item.text || item.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
-      item.text ? resultText(item.text) : longResult(item.document))),
+      item.text ? resultText(task, item.text) : longResult(task, item.document))),
     stepSection(task),
     stepErrorSection(task),
     discardedStepSection(task),
     unreadSection(task),
     timeline(task),
-    composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
+    composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', { 'data-needs': need('comment', task.id) }, 'Comment')),
   ];
 }
 
@@ -242,25 +247,18 @@ function properties(task) {
   return h('dl.properties', {}, rows.filter(([, value]) => value).map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]));
 }
 
-function controls(task) {
-  if (task.archived) return h('div.actions', {}, button('', 'restore', 'Restore'));
-  const { id: node, stage, status } = task;
-  const setStatus = (text, value) => button('', 'setStatus', text, { node, status: value, seen: stage });
-  const isOpen = stage && !['done', 'cancelled', 'failed'].includes(stage);
-  const canStart = ['waiting', 'ready', 'paused'].includes(stage);
+function controls(task, children) {
+  const { id: node, stage } = task;
+  const offer = (action, act, text) => task.actions.includes(action) && button('', act, text, { needs: need(action, node) });
+  const hasSubtasks = children.some(({ id, kind }) => id !== node && kind === 'task');
   return h('div.actions', {},
-    task.late_results && task.wait && button('', 'dismissStub', 'Dismiss'),
-    button('', 'edit', 'Edit'),
-    canStart && status !== 'blocked' && button('', 'claim', 'Claim'),
-    stage === 'running' && setStatus('Release', 'pending'),
-    stage === 'waiting' && status === 'blocked' && setStatus('Unblock', 'pending'),
-    (canStart || stage === 'running' || stage === 'failed') && setStatus('Mark done', 'completed'),
-    ((stage === 'done' && !task.reverts) || stage === 'cancelled') && setStatus('Reopen', 'pending'),
-    canStart && (stage === 'paused' ? button('', 'resume', 'Resume', { node }) : button('', 'pause', 'Pause', { node })),
-    isOpen && button('', 'cancel', 'Cancel task', { node }),
-    button('', 'addChild', stage ? 'Add subtask' : 'Add task'),
-    !stage && task.children > 0 && ['board', 'graph'].map((view) => h('a.button', { href: to({ view, under: node }, {}) }, sentence(view))),
-    task.parent && button('', 'archive', 'Archive'));
+    offer('edit', 'edit', 'Edit'),
+    // `decision` has the button that retries.
+    Object.keys(PLAIN).filter((action) => action !== 'redrive' && task.actions.includes(action)).map((action) => actionButton(action, task)),
+    offer('create', 'addChild', stage ? 'Add subtask' : 'Add task'),
+    !stage && task.children > 0 && h('a.button', { href: to({ view: 'board', under: node }, {}) }, 'Board'),
+    (stage ? hasSubtasks : task.children > 0) && h('a.button', { href: to({ view: 'graph', under: node, show: stage && 'all' }, {}) }, 'Graph'),
+    offer('archive', 'archive', 'Archive'));
 }
 
 /** `total` counts the items before the list was cut at `RELATED_MAX`. */
@@ -272,21 +270,13 @@ const related = (title, items, total, extra = () => null) => items.length > 0 &&
 function waiver(task, other) {
   if (task.fields.waived?.includes(other.id)) return h('span.meta', {}, 'waived');
   return task.waits_for?.includes(other.id)
-    && button('.ghost', 'waive', 'Waive', { on: other.id }, { 'aria-label': `Stop waiting for ${other.title}` });
+    && button('.ghost', 'waive', 'Waive', { on: other.id, needs: need('waive', task.id, other.id) }, { 'aria-label': `Stop waiting for ${other.title}` });
 }
 
 export const actions = {
   close: () => sheet.close(),
   edit: async () => openForm({ task: await call('show', { node: shownId }) }),
   addChild: () => openForm({ under: shownId }),
-  dismissStub: () => perform('close', { node: shownId }, 'Dismissed'),
-  claim: () => perform('claim', { node: shownId, person: true }, 'Claimed'),
-  cancel: ({ dataset: { node } }) => perform('cancel', { node }, 'Cancelled'),
-  async setStatus({ dataset: { node, status, seen } }) {
-    await requireUntaken(node, seen, status === 'completed' && 'done');
-    const set = [['status', status], ...(status === 'pending' ? [['not_before', null]] : [])];
-    return perform('update', { node, set }, `Status set to ${status}`);
-  },
   waive: ({ dataset }) => perform('dep_waive', { node: shownId, on: dataset.on }, 'Dependency waived'),
   comment: (form) => sendText(form, (text) => perform('comment', { node: shownId, text }, 'Comment added')),
   async archive() {
@@ -295,5 +285,4 @@ export const actions = {
     sheet.close();
     notify('Archived', () => perform('unarchive', { node }, 'Restored'));
   },
-  restore: () => perform('unarchive', { node: shownId }, 'Restored'),
 };

@@ -5,7 +5,7 @@ import { correctionTag } from './corrections.js';
 import { answerText, questionText } from './decisions.js';
 import { h, island } from './dom.js';
 import { compact, costOf, duration, plain, time } from './format.js';
-import { markdown, output } from './markdown.js';
+import { asWritten, output } from './markdown.js';
 import { icon, stageIcon } from './parts.js';
 import { to } from './router.js';
 
@@ -55,13 +55,13 @@ function attempt({ attempt: number, run, node_id: machine, by, started, ended, o
     costOf(usage) && `${isPartial ? 'at least ' : ''}${costOf(usage)}`].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
     [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,
-    h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of run ${run}` }, 'Log')),
-    reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? markdown(reason) : output(reason)));
+    h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', run }), 'aria-label': `Log of run ${run}` }, 'Log')),
+    reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? asWritten(reason) : output(reason)));
 }
 
 function comment({ type, text, author, at, on_behalf_of: person }, index, questions) {
   const repeated = type === 'answer' && questions.find(({ repeat, answer }) => repeat && answer?.at === at);
-  const show = type === 'question' ? questionText : markdown;
+  const show = type === 'question' ? questionText : asWritten;
   const verb = type === 'question' ? 'asked' : type === 'answer' ? 'answered' : 'commented';
   return entry(`comment ${index}`, type === 'question' ? stageIcon('needs_answer', { 'aria-hidden': 'true' }) : icon(COMMENT_ICON),
     [h('b', {}, plain(author)), ` ${verb}`, typeof person === 'string' && ` on behalf of ${plain(person)}`], at,
@@ -70,7 +70,7 @@ function comment({ type, text, author, at, on_behalf_of: person }, index, questi
 
 const message = (item) => entry(`message ${item.at}`, icon(COMMENT_ICON),
   [h('b', {}, item.by), item.is_now ? ' interrupted with a message ' : ' sent a message ', correctionTag(item)], item.at,
-  h('div.bubble', {}, markdown(item.text)));
+  h('div.bubble', {}, asWritten(item.text)));
 
 /** Every write to an item, latest first. */
 export const history = (task) => island('div', `${task.id} ${task.updated.at}`, async (element) => {

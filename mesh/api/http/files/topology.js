@@ -2,7 +2,7 @@
 
 import { canvas, shorten } from './diagram.js';
 import { h, svg } from './dom.js';
-import { ago, plural } from './format.js';
+import { ago, plural, sentence } from './format.js';
 
 const SIZE = { width: 176, height: 52 };
 const PADDING = 12;
@@ -17,7 +17,8 @@ const TONES = ['bad', 'warn', 'good', 'muted'];
 export const machineName = ({ name, node_id: id }) => name || id.slice(0, 8);
 
 /** The tone and the description of this node's link to a peer. */
-export function linkState({ state, in_sync: isInSync, rtt_ms: rtt, behind, alive }) {
+export function linkState({ state, in_sync: isInSync, rtt_ms: rtt, behind, alive, absence }) {
+  if (absence) return ['muted', sentence(absence)];
   if (state !== 'connected') return alive ? ['muted', 'Through other machines'] : ['bad', 'Unreachable'];
   const delay = rtt == null ? '' : ` · ${rtt < 10 ? rtt.toFixed(1) : Math.round(rtt)} ms`;
   return isInSync === false ? ['warn', `${behind > 0 ? `${behind.toLocaleString()} behind` : 'Catching up'}${delay}`] : ['good', `${isInSync ? 'In sync' : 'Connected'}${delay}`];
@@ -36,7 +37,7 @@ export function otherMachines(peers, heartbeats) {
 
 /** This machine is on the left. The others are in a column on the right, grouped by region, starting with its own. */
 export function topology(status, regions, agents) {
-  const isReachable = (peer) => linkState(peer)[0] !== 'bad';
+  const isReachable = (peer) => linkState(peer)[0] !== 'bad' && !peer.absence;
   const peers = status.peers.slice(0, PEERS_MAX);
   const regionOf = (machine) => machine.region ?? '';
   const peersX = peers.length ? PEERS_X : 2 * PADDING;
@@ -81,7 +82,7 @@ export function topology(status, regions, agents) {
 /** The numbers of machines by state, if the picture cannot show them all. */
 export function fleetSummary({ peers }) {
   if (peers.length <= PEERS_MAX) return null;
-  const labels = { bad: 'unreachable', warn: 'catching up', good: 'connected', muted: 'through other machines' };
+  const labels = { bad: 'unreachable', warn: 'catching up', good: 'connected', muted: 'without a link' };
   const counts = TONES.map((tone) => [tone, peers.filter((peer) => linkState(peer)[0] === tone).length]).filter(([, count]) => count);
   return h('p', { 'data-key': 'fleet' }, `${peers.length} other machines: `,
     counts.map(([tone, count], index) => [index > 0 && ', ', h('span', { class: tone }, `${count} ${labels[tone]}`)]),

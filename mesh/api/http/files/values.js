@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { draw, h, island } from './dom.js';
 import { duration, time } from './format.js';
-import { markdown } from './markdown.js';
+import { asWritten, markdown } from './markdown.js';
 
 /** A value may have megabytes. */
 const CHARACTERS_MAX = 20_000;
@@ -22,7 +22,11 @@ export const json = (text) => [
   text.length > CHARACTERS_MAX && h('p.meta', {}, `The first ${CHARACTERS_MAX.toLocaleString()} of ${text.length.toLocaleString()} characters`),
 ];
 
-export const resultText = (text) => (isJson(text) ? json(text) : markdown(text));
+/** Only a coding agent writes its result as Markdown. */
+export function resultText({ attempts = [] }, text) {
+  if (isJson(text)) return json(text);
+  return attempts.some(({ agent }) => agent) ? markdown(text) : asWritten(text);
+}
 
 export const inputSection = (task) => task.has_input && h('div.description', { 'data-key': 'input' },
   h('h3', {}, 'Input'),

@@ -130,6 +130,8 @@ async def export(context: Context, args: ExportArgs) -> tree_export.Export:
     if args["batch"] is None and args["handler"] is None:
         return await tree_export.export(context, args)
     tasks = await _tasks_of_table(context, args)
+    if args["stage"] is not None:
+        tasks = await _in_stage(context, tasks, args["stage"])
     count = len(tasks)
     if not context.has_listener and count > WORKNODES_MAX:
         raise UsageError(
@@ -164,6 +166,17 @@ async def _tasks_of_table(context: Context, args: ExportArgs) -> list[WorknodeId
     batch = await batches.find_latest_run(context, top, args["batch"])
     batch.warn_of_earlier_inputs(context)
     return batch.tasks
+
+
+async def _in_stage(context: Context, tasks: list[WorknodeId], stage: str) -> list[WorknodeId]:
+    node = context.node
+    slices = query_slices(node)
+    found = []
+    for task in tasks:
+        if node.tasks.stage(task, node.now().wall_ms) == stage:
+            found.append(task)
+        await slices.next()
+    return found
 
 
 async def _tasks_of_handler(context: Context, top: WorknodeId, name: str) -> list[WorknodeId]:
