@@ -105,6 +105,8 @@ def _queries_since_0_6(ids):
         yield from _queries_since_0_10(ids)
     if "Billing" in ids:
         yield from _queries_since_0_11(ids)
+    if "Press" in ids:
+        yield from _queries_since_0_12(ids)
 
 
 def _queries_since_0_7(ids):
@@ -134,6 +136,16 @@ def _queries_since_0_11(ids):
         yield "show", {"node": ids[name]}
         yield "budget_show", {"node": ids[name]}
     for name in ("sold", "sale unknown", "sale killed", "lock second"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
+
+
+def _queries_since_0_12(ids):
+    yield "trigger_list", {"under": ids["Press"]}
+    yield "audit", {"what": "contractor"}
+    for name in ("Press", "Magazine", "outsourced"):
+        yield "show", {"node": ids[name]}
+    for name in ("entry asking", "issue first", "payout abandoned", "contracted"):
         yield "history", {"node": ids[name]}
         yield "why", {"node": ids[name]}
 

@@ -35,6 +35,7 @@ from tests.released import (
     release,
     replaying_agents,
     service_agents,
+    tenant_agents,
     waiting_agents,
 )
 from tests.released.home import HERE, IMPORTED, archived_file
@@ -735,6 +736,30 @@ def _leave_a_service(laptop, ids):
     _require_stages(laptop, ids, **service_agents.STAGES)
 
 
+def _leave_tenants(laptop, ids):
+    ids |= json.loads(run_python(shutil.copy(HERE / "tenant_agents.py", RECORDED_IN.parent), HOME))
+    _require_stages(laptop, ids, **tenant_agents.STAGES)
+    assert "unknown_outcome" in json.dumps(laptop.ok("show", ids["payout abandoned"]))
+
+
+def _add_a_contractor(laptop, ids):
+    """Leave a member that may write only in one project, with a finished and an open task."""
+    ids["outsourced"] = laptop.ok("create", "Outsourced", "--kind", "project")["id"]
+    member = _join(laptop, "contractor", "--under", ids["outsourced"])
+    script = """
+        contracted = create contracted --under {outsourced}
+        claim {contracted} --session freelancer
+        done {contracted} --result Delivered --session freelancer
+        offered = create offered --under {outsourced}
+        sync --wait
+    """
+    try:
+        _run_script(member, script, ids)
+    finally:
+        member.run("down")
+    _require_stages(laptop, ids, contracted="done", offered="ready")
+
+
 def _race_on_stops(laptop, ids):
     """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
     _create(laptop, ids, "metered", "contested")
@@ -810,7 +835,7 @@ def _stop_workers(laptop, ids):
     work = ("work", "--under", ids["garage"], "--agent", "claude")
     member = _join(laptop, "spare")
     try:
-        words = [sys.executable, "-m", "cli", "--home", member.home, *work]
+        words = [sys.executable, "-m", "cli", "--home", member.home, *work, "--trust", "laptop"]
         with subprocess.Popen(words, env=os.environ | release_environment(LATEST)) as worker:
             try:
                 wait_until(lambda: "on spare has paused" in laptop.run("health").stdout)
@@ -874,6 +899,7 @@ def _write_home():
         _leave_waiting_agents(laptop, ids)
         _leave_lasting_agents(laptop, ids)
         _leave_a_service(laptop, ids)
+        _leave_tenants(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)
@@ -890,6 +916,7 @@ def _write_home():
         _stop_workers(laptop, ids)
         _run_script(laptop, MEMORY_AND_POLICY, ids)
         _add_members(laptop, ids)
+        _add_a_contractor(laptop, ids)
         _wait_for_logs(laptop, ids)
         run_python("-c", LIBRARY_CALLS)
         facts["token"] = laptop.ok("token", "create", "--name", "dashboard")["token"]

@@ -19,7 +19,7 @@ from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.integrations.conftest import model  # noqa: F401 - a fixture
 from tests.mesh.integrations.desk import results as tool_results
 from tests.mesh.integrations.frameworks import FRAMEWORKS
-from tests.released import service_agents
+from tests.released import service_agents, tenant_agents
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.lasting_agents import counter_agent, digest_agent, trial_agent
@@ -35,10 +35,12 @@ from tests.released.release import (
     SINCE_0_9,
     SINCE_0_10,
     SINCE_0_11,
+    SINCE_0_12,
 )
 from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import stop_clock, unpack
 from tests.released.service_agents import Receipt, order_of
+from tests.released.tenant_agents import ISSUES, entry_of
 from tests.released.waiting_agents import (
     CUBES,
     SLEEP_DAYS,
@@ -129,6 +131,10 @@ def with_new_next_steps(results):
 
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
+    return results if release in SINCE_0_12 else corrected_by_0_12(release, results)
+
+
+def corrected_by_0_12(release, results):
     # The task that was finished despite its cancellation has no commit to show or revert.
     hint = r"see mesh diff (zggjtps2|ftus3nbp|27whqwzg); then mesh reopen \1 --revert"
     results = json.loads(
@@ -188,7 +194,7 @@ def test_home_gives_the_released_results(tmp_path, facts, release):
     results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
     report = "report 2020-01-01T00:00:00Z"
-    if release in SINCE_0_11:
+    if release == "0.11.0":
         # The report now lists the tasks that wait for a lock.
         causes = results[report]["causes"]
         causes.remove(next(cause for cause in causes if cause["code"] == "locked"))
@@ -544,3 +550,63 @@ def test_a_task_that_was_begun_without_replay_waits_if_it_is_refused(m, facts, t
     assert say_yes_and_serve() == ([], "needs_answer")
     assert "begun without strict replay" in m.questions(under=task)[0]["text"]
     assert say_yes_and_serve() == (excused, "done")
+
+
+@pytest.mark.parametrize("release", SINCE_0_12)
+def test_typed_values_keep_their_details(m, facts):
+    ids, effects = facts["ids"], []
+    press = tenant_agents.press(effects.append)
+    assert press.book.submit(m, entry_of("booked"), key="booked") == ids["entry booked"]
+    m.answer(ids["entry asking"], "yes")
+    press.app.serve(m, press.book, until_empty=True, linger=0)
+    for name in ("booked", "asking"):
+        entry = press.book.result(m, ids[f"entry {name}"])
+        assert (entry, entry.at.tzinfo) == (entry_of(name), entry_of(name).at.tzinfo)
+    assert effects == []
+
+
+@pytest.mark.parametrize("release", SINCE_0_12)
+def test_open_parents_find_their_children_at_the_apps_root(m, facts):
+    ids, effects = facts["ids"], []
+    press = tenant_agents.press(effects.append)
+    assert {it.title for it in m.list(under=ids["Magazine"], kind="task")} == {
+        m.show(ids[name]).title for name in ISSUES
+    }
+    for name in ISSUES:
+        m.answer(ids[name], "yes")
+    press.app.serve(m, until_empty=True, linger=0)
+    for name, (first, *others) in ISSUES.items():
+        pages = [first, f"{first} draft", *others]
+        assert press.publish.result(m, ids[name]) == [page.upper() for page in pages]
+    assert sorted(effects) == ["write letters", "write news", "write sport"]
+
+
+@pytest.mark.parametrize("release", SINCE_0_12)
+def test_each_tenant_keeps_its_schedule(m, facts):
+    effects = []
+    press = tenant_agents.press(effects.append)
+    for tenant, key in tenant_agents.SCHEDULES.items():
+        again = press.summarize.schedule(
+            m, "0 9 1 1 *", key, tenant=tenant, key=key, timezone="UTC"
+        )
+        assert again == facts["ids"][f"schedule {tenant}"]
+        press.summarize.fire(m, tenant=tenant, key=key)
+    press.app.serve(m, press.summarize, until_empty=True, linger=0)
+    assert sorted(effects) == ["summarize archive", "summarize inbox"]
+
+
+@pytest.mark.parametrize("release", SINCE_0_12)
+def test_a_call_with_an_unknown_outcome_is_not_made_again_after_a_reopening(m, facts):
+    task, effects = facts["ids"]["payout abandoned"], []
+    press = tenant_agents.press(effects.append)
+    assert "unknown_outcome" in [flag["code"] for flag in m.show(task)["flags"]]
+    m.ask("reopen", node=task)
+    press.app.serve(m, press.book, until_empty=True, linger=0)
+    assert (effects, m.show(task).stage) == ([], "needs_answer")
+
+
+@pytest.mark.parametrize("release", SINCE_0_12)
+def test_the_work_of_a_member_that_is_kept_to_one_project_counts(m, facts):
+    ids = facts["ids"]
+    assert m.result(ids["contracted"]) == "Delivered"
+    assert [task.id for task in m.ready(under=ids["outsourced"])] == [ids["offered"]]
