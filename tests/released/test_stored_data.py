@@ -131,7 +131,30 @@ def with_new_next_steps(results):
 
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
-    return results if release in SINCE_0_12 else corrected_by_0_12(release, results)
+    if release not in SINCE_0_12:
+        results = corrected_by_0_12(release, results)
+    results = without_flag("after_changed_check", results)
+    for query, shown in results.items():
+        # A task's usage includes that of its children: two runs of $0.50.
+        if query.startswith("show publish "):
+            usage = shown["usage"]
+            usage.update(runs=usage["runs"] + 2, cost_usd=1.0)
+            del usage["seconds"]
+    return results
+
+
+def without_flag(code, value):
+    """Remove a flag from every task in *value*, and a task without another from `flagged`."""
+    if isinstance(value, list):
+        return [without_flag(code, item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    value = {key: without_flag(code, item) for key, item in value.items()}
+    if isinstance(value.get("flags"), list):
+        value["flags"] = [flag for flag in value["flags"] if flag["code"] != code]
+    if isinstance(value.get("flagged"), list):
+        value["flagged"] = [task for task in value["flagged"] if task["flags"]]
+    return value
 
 
 def corrected_by_0_12(release, results):
@@ -534,7 +557,9 @@ def test_steps_that_were_stored_without_replay_are_not_repeated(m, facts):
     assert (effects, m.show(ids["plain steady"]).stage) == (["send"], "done")
 
 
-@pytest.mark.parametrize("release", SINCE_0_11)
+# Later releases begin such a task with strict replay.
+@pytest.mark.every_release
+@pytest.mark.parametrize("release", ["0.11.0"])
 @pytest.mark.parametrize(
     ("title", "excused"), [("plain caught", ["refund", "send"]), ("plain changing", ["send"])]
 )
