@@ -283,6 +283,22 @@ def test_a_child_that_a_program_puts_into_a_project_has_its_gate(shop):
     shop.until(lambda: [it["stage"] for it in wiki.sections()] == ["review"])
 
 
+def test_a_childs_key_exempts_no_other_task_from_a_projects_settings(shop):
+    Wiki(shop)
+    shop.m.ask("gate_add", name="editor", on=PROJECT, human=True)
+    held = shop.m.create("Held", under=PROJECT)
+    shop.m.ask("claim", node=held)
+    as_child = {"under": PROJECT, "made_by": held}
+    task = shop.m.ask("create", title="Mine", key="step:1:beside", **as_child)["id"]
+    shop.m.ask("claim", node=task)
+    shop.m.ask("done", node=task)
+    assert shop.stage(task) == "review"
+
+    shop.m.update(PROJECT, set={"tasks_max": 1})
+    with pytest.raises(mesh.MeshError, match="tasks_max"):
+        shop.m.ask("create", title="More", key="submit:2:beside", **as_child)
+
+
 @pytest.mark.parametrize(
     "setting", [{"expires_after": "5s"}, {"exclusive": "always"}, {"tasks_max": 1}], ids=str
 )

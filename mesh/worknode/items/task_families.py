@@ -27,6 +27,7 @@ from crdt.cells import REGISTER, SET, CellKey, DotCell, RegisterCell
 from mesh.core.step_keys import BESIDE_SUFFIX, CHILD_KEY
 from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.worknode.items import declared
+from mesh.worknode.lifecycle.delivery import LAND
 from mesh.worknode.lifecycle.gates import Gate, gates_over, lineage
 from mesh.worknode.resumption import made_tasks
 from mesh.worknode.resumption.parts import address_of, part_of
@@ -249,11 +250,14 @@ def settings_place(store: Store, task: WorknodeId) -> WorknodeId | None:
 
     Only the gates and lifetimes from there upwards apply to it. The project's are about its
     caller: a person who reviews an article does not want to review each section as well. The key
-    says so, since anyone could set a field to exempt a task from its gates.
+    says so, since anyone could set a field to exempt a task from its gates. Whoever holds a claim
+    can choose such a key, so it counts only for a handler's task that has no code to land.
     """
     task = address_of(store, task)
     origin = store.origins.get(task) if store.value(task, *made_tasks.MAKER_CELL[:2]) else None
     if origin is None or not origin.key.endswith(BESIDE_SUFFIX.encode()):
+        return None
+    if not declared.handler_of(store, task) or store.value(task, NS_PLAIN, LAND):
         return None
     is_unmoved = lineage(store, task)[1] == origin.parent
     return declared.scope_of(store, origin.parent) if is_unmoved else None
