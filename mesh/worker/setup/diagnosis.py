@@ -110,16 +110,10 @@ def idle_patterns(entries: Sequence[str], files: Files) -> Iterator[str]:
     """Yield a warning for each entry of `tests` with a pattern that matches no tracked file."""
     for entry in entries:
         for pattern in parse_protected([entry]):
-            if any(is_within(path, [pattern]) for path in files.modes):
-                continue
-            if "{" in entry:
-                named = entry
-                remedy = "braces are not expanded, so list each alternative"
-            else:
-                named = pattern
-                remedy = "correct it"
-            yield f"{named!r} in tests matches no file, and protects none; {remedy} in {PATH}"
-            break
+            if not any(is_within(path, [pattern]) for path in files.modes):
+                fault = f"{pattern!r} in tests matches no file, and protects none"
+                yield f"{fault}; correct it in {PATH}"
+                break
 
 
 def other_versions(wanted: Mapping[str, set[str]], shell: Shell, folder: Path) -> Iterator[str]:

@@ -146,8 +146,8 @@ def test_a_restored_step_runs_after_whatever_a_person_has_written(own, code, tmp
 
 def test_a_pattern_of_tests_that_matches_nothing_is_named():
     entries = ["**/*.{test,spec}.sh", "*.test.sh", "src, tset/**"]
-    braces, typo = diagnosis.idle_patterns(entries, files({"src/a.test.sh": ""}))
-    assert entries[0] in braces and "tset/**" in typo
+    [typo] = diagnosis.idle_patterns(entries, files({"src/a.test.sh": ""}))
+    assert "tset/**" in typo
 
 
 @pytest.mark.parametrize(
