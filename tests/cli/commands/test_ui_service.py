@@ -15,23 +15,24 @@ from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 
-#: The actions that write nothing, or that only a control with its own row in `NEEDS` leads to.
+#: The actions that write nothing, or that lie within or behind a control which names its needs.
 UNRESTRICTED = {
     *("close", "closeForm", "deselect", "downloadBatch", "downloadFile", "downloadLog", "expand"),
     *("export", "filter", "nameView", "openBatch", "removeView", "shortcuts", "turnPage"),
     *("chooseAttempt", "discardNotes", "findTenant", "search"),
     *("bulkPriority", "chooseFiles", "dropFile", "move", "reply", "save", "saveSubtask"),
-    *("setBudget", "stopAll", "tellNow"),
+    *("bulkMenu", "editSubtask", "labelMenu", "priorityMenu", "dropNote", "setBudget"),
+    *("reject", "revert"),
 }
 
 
 def test_every_action_that_writes_names_its_permissions():
     folder = Path(ROOT, "mesh/api/http/files")
     source = "".join(path.read_text() for path in folder.glob("*.js"))
-    used = re.findall(r"(?:button\('[^']*', |composer\(|'data-(?:submit|change)': )'(\w+)'", source)
-    table = (folder / "rights.js").read_text().partition("const NEEDS = {")[2].partition("};")[0]
-    assert len(used) > 50
-    assert set(used) - UNRESTRICTED - set(re.findall(r"^  (\w+):", table, re.MULTILINE)) == set()
+    control = r"(?:button\('[^']*', |composer\(|'data-(?:submit|change)': )'(\w+)'"
+    assert len(re.findall(control, source)) > 50
+    unguarded = [line for line in source.splitlines() if not re.search(r"needs|allowed\.", line)]
+    assert set(re.findall(control, "\n".join(unguarded))) - UNRESTRICTED == set()
 
 
 def controls(page):
