@@ -9,7 +9,7 @@ import mesh
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin
 from tests.released.late_member import late_member
-from tests.released.release import PEER, REFUSED, ReleasedMachine
+from tests.released.release import PEER, REFUSED, ReleasedMachine, release_python
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
@@ -20,6 +20,16 @@ COUNTING_WORKER = (
     *(*LAND, "--agent", "custom"),
     *("--", "sh", "-c", "grep -c Redis > mentions; echo DONE: made"),
 )
+
+ASKING_PROGRAM = """
+import sys, mesh
+
+def refund(task):
+    task.confirm("Refund $9000?", approver=True)
+
+with mesh.connect(home=sys.argv[1]) as m:
+    m.serve(refund, under="/Finance", until_empty=True, replay=True)
+"""
 
 
 @pytest.fixture
@@ -211,8 +221,7 @@ def test_a_yes_that_it_has_accepted_on_a_moved_task_is_asked_for_again(tmp_path)
         task = machines.member.ok("create", "Moved", "--under", "/Marketing")["id"]
         machines.member.ok("move", task, "--under", "/Finance")
         machines.converge()
-        with mesh.connect(home=machines.hub.home) as m:
-            m.serve(refund, under="/Finance", until_empty=True, replay=True)
+        release_python("-P", "-c", ASKING_PROGRAM, machines.hub.home, release=machines.hub.release)
         machines.part()
         machines.member.ok("answer", task, "yes")
         machines.rejoin()
