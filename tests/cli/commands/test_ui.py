@@ -168,7 +168,7 @@ def test_markup_stays_inert_everywhere(driver: Browser, running: Machine) -> Non
         ("graph", ".blockers", MARKUP),
         (f"list?task={task}", ".description pre .token-tag", "img"),
         (f"list?task={task}&tab=changes", ".diff .added", MARKUP),
-        (f"list?task={task}&tab=log&attempt=1", ".log", MARKUP),
+        (f"list?task={task}&tab=log&run=1", ".log", MARKUP),
         (f"list?task={task}&tab=files", ".file .output", MARKUP),
         (f"list?task={task}&tab=files", ".preview canvas", ""),
     ):

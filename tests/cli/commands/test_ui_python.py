@@ -33,7 +33,7 @@ def test_a_tasks_page_has_its_input_result_and_log(driver, node):  # noqa: F811
     page.one("dialog pre", '{"mood": "very_bad_indeed", "order": 12345678901234567891}')
     assert not page.all("dialog img")
     look(page, "python-task")
-    page.go(f"overview?task={task.id}&tab=log&attempt=1")
+    page.go(f"overview?task={task.id}&tab=log&run=1")
     page.one("dialog pre.log", "ValueError: the reply is empty")
     look(page, "python-log")
 

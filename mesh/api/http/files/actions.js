@@ -46,7 +46,8 @@ export async function untaken(node, seen) {
 /** Take an action, and report the stage that results. Returns null if it has failed. */
 export function take(action, node, undo) {
   const [, operation, args] = PLAIN[action];
-  return perform(operation, { ...args, node }, async () => standing(await call('show', { node })), undo);
+  const notice = action === 'dismiss' ? 'Dismissed' : async () => standing(await call('show', { node }));
+  return perform(operation, { ...args, node }, notice, undo);
 }
 
 export const actions = {

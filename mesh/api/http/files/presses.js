@@ -10,6 +10,8 @@ const CONTROLS = '[data-act], form button, #notice button';
 const DOUBLE_MS = 1000;
 /** A person needs about this long to see that a control has taken the place of another. */
 const NOTICING_MS = 700;
+/** On a busy device, a press may reach the page this long after it was made. */
+const LATE_MS = 30_000;
 
 /** The last press: the place of its control or link, none for a key, and when its action has ended. */
 let last;
@@ -34,7 +36,7 @@ export function watchingPlaces(container, redraw) {
   const before = placesIn(container);
   redraw();
   const now = performance.now();
-  for (const [purpose, at] of arrivals) if (now > at + NOTICING_MS) arrivals.delete(purpose);
+  for (const [purpose, at] of arrivals) if (now > at + LATE_MS) arrivals.delete(purpose);
   for (const { purpose, box } of placesIn(container)) {
     const earlier = before.filter((place) => overlap(place.box, box));
     if (earlier.length > 0 && earlier.every((place) => place.purpose !== purpose)) arrivals.set(purpose, now);

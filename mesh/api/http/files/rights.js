@@ -10,6 +10,9 @@ export const need = (...words) => words.filter(Boolean).join(' ');
 /** For each need, `is_allowed` and the `reason` why not. */
 export const verdicts = async (needs) => (needs.length > 0 ? call('page_rights', { actions: needs }) : []);
 
+/** A question's controls stay once they are shown: they give its row its height after the answer. */
+const holdsItsRow = (control) => control.closest('.answering') && document.querySelector(`.answering [data-needs="${CSS.escape(control.dataset.needs)}"]`);
+
 /** Return `content` without the controls that the caller may not use. The view of a `task` has its actions already. */
 export async function restrict(content, task) {
   const tree = document.createElement('div');
@@ -18,7 +21,7 @@ export async function restrict(content, task) {
   const allowed = new Set(task?.actions.map((action) => need(action, task.id)));
   const open = [...new Set(controls.map(({ dataset }) => dataset.needs))].filter((one) => !allowed.has(one));
   for (const [index, verdict] of (await verdicts(open)).entries()) if (verdict.is_allowed) allowed.add(open[index]);
-  for (const control of controls.filter(({ dataset }) => !allowed.has(dataset.needs))) {
+  for (const control of controls.filter((one) => !allowed.has(one.dataset.needs) && !holdsItsRow(one))) {
     const { form } = control;
     control.remove();
     if (form && !form.querySelector('button')) form.remove();
