@@ -20,7 +20,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.delivery import REVERT
 from mesh.worknode.lifecycle.encoding import HISTORY
 from mesh.worknode.lookup.names import short_id
-from mesh.worknode.state.task_state import CANCELLED, COMPLETED
+from mesh.worknode.state.task_state import CANCELLED, COMPLETED, STARTED
 
 
 def check_status(context: Context, task: WorknodeId, status: Value, batch: Sequence[Write]) -> None:
@@ -35,7 +35,8 @@ def check_status(context: Context, task: WorknodeId, status: Value, batch: Seque
     if has_fact or is_imported:
         return
     reject_landed_revert(replica, task)
-    if status == CANCELLED or state.is_ended or current_delivery(replica, task) is None:
+    # A mark that work has started leaves a delivery as it is.
+    if status in {CANCELLED, *STARTED} or state.is_ended or current_delivery(replica, task) is None:
         return
     short = short_id(replica, task)
     raise Precondition(
