@@ -370,7 +370,8 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
             f"{short_id(replica, claim.node)}",
         )
     if is_trial():
-        return [claim]
+        # Storing the permit needs a permission of its own.
+        return [AddToSet(claim.node, NS_WORK, PERMITS[1], b""), claim]
     certificate = await context.node.request(
         lambda number: Decide(
             number, seat.keys, seat.lot, claim.node, caller.session, is_only_claimant
