@@ -129,5 +129,6 @@ def test_no_run_starts_beside_a_later_attempt_that_arrives_parked():
             # These writes are still on their way when p claims the task.
             cluster.start("p", lambda m: m.serve(starts.append, under=swarm))
             cluster.sleep(20)
-            assert len(m.ask("show", node=task)["attempts"]) == 3
+            attempts = m.ask("show", node=task)["attempts"]
+            assert [(it["attempt"], it["by"][-1]) for it in attempts] == [(1, "p"), (2, "q")]
     assert starts == []
