@@ -402,11 +402,9 @@ class OnceCall:
             except Stopped as stop:
                 await self._note_error(stop)
                 raise
-        details = with_call(details, self._details)
-        if len(text) <= RESULT_CHARACTERS_MAX - characters_of(details):
-            await self._record("result", text, details)
-        else:
-            await self._record("result", "", with_call("", self._details))
+        if len(text) > RESULT_CHARACTERS_MAX - characters_of(details):
+            text = details = ""
+        await self._record("result", text, with_call(details, self._details))
 
     async def _note_error(self, error: BaseException) -> bool:
         """Record the function's error, and return whether the handler is to get it."""
