@@ -150,7 +150,7 @@ class Bubblewrap(Sandbox):
             entries = filter(None, Git(self.top).run(*listing).output.split("\0"))
             sources = ((self.top / entry.partition("\n")[2]).resolve() for entry in entries)
             paths += [layout.common / "modules", *(s for s in sources if self.top in s.parents)]
-            # The worker's git has accepted the checkout, whoever owns it, and no other is shown.
+            # The worker's git has accepted the checkout, despite its owner; no other is shown.
             (room.home / ".gitconfig").write_text("[safe]\n\tdirectory = *\n")
         # The system's git needs no toolchain, unless a setting makes it run another program.
         is_bare = subcommand(room.git) not in {"", "submodule"} and not any(

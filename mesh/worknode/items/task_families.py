@@ -250,7 +250,7 @@ def settings_place(store: Store, task: WorknodeId) -> WorknodeId | None:
 
     Only the gates and lifetimes from there upwards apply to it. The project's are about its
     caller: a person who reviews an article does not want to review each section as well. The key
-    says so, since anyone could set a field to exempt a task from its gates. Whoever holds a claim
+    says so, since anyone could set a field to exempt a task from its gates. Any holder of a claim
     can choose such a key, so it counts only for a handler's task that has no code to land.
     """
     task = address_of(store, task)

@@ -264,12 +264,12 @@ def test_a_stored_result_comes_back_once_the_annotation_names_its_class():
 
 
 def test_a_result_without_its_private_attribute_never_passes_for_a_whole_one():
-    class Mended(BaseModel):
+    class Corrected(BaseModel):
         cents: int
         discount: int = 0
 
     with pytest.raises(Changed, match="stored without the value of _discount"):
-        arrival(Quote, discounted(Quote(cents=1)), Role.STEP, receiver=Mended)
+        arrival(Quote, discounted(Quote(cents=1)), Role.STEP, receiver=Corrected)
 
 
 def test_private_state_that_the_class_makes_again_is_no_change():
