@@ -85,7 +85,7 @@ class Converter:
                 self._refuse_type(what, shape, problem)
 
     def check_arguments(self, what: str) -> None:
-        """Like `check`, but only for types with unread arguments, which no later code can mend."""
+        """Like `check`, but only for types with unread arguments, which no later code can fix."""
         for shape, is_in_model in self._shapes():
             if isinstance(shape, Unread) and not is_in_model:
                 self._refuse_type(what, shape, shape.obstacle())
