@@ -10,7 +10,7 @@ from tests.agents.model import Model, Tokens
 #: US dollars for a million tokens, in the order of `Tokens`, as listed in December 2026.
 PRICES = {
     "claude-haiku-4-5": (1, 5, 0.1, 1.25),
-    "claude-sonnet-4-5": (3, 15, 0.3, 3.75),
+    "claude-sonnet-4-6": (3, 15, 0.3, 3.75),
     "claude-opus-5": (4, 20, 0.2, 5),
     "gemini-3.1-pro-preview": (2, 12, 0.2, 2),
     "gemini-2.5-flash": (0.3, 2.5, 0.03, 0.3),
@@ -22,7 +22,7 @@ MODELS = {
     "claude": ("claude-haiku-4-5", "claude-opus-5"),
     "codex": ("gpt-6.3-astra", "gpt-5.6-terra"),
     "gemini": ("gemini-3.1-pro-preview", "gemini-2.5-flash"),
-    "opencode": ("claude-sonnet-4-5", "claude-haiku-4-5"),
+    "opencode": ("claude-sonnet-4-6", "claude-haiku-4-5"),
 }
 
 

@@ -42,7 +42,7 @@ def configure(agent: str, home: Path, url: str, *, is_subscriber: bool = False) 
             _write(home / ".gemini" / "settings.json", json.dumps(settings))
             return {"GOOGLE_GEMINI_BASE_URL": url, "GEMINI_API_KEY": "dummy"}
     provider = {"anthropic": {"options": {"baseURL": f"{url}/v1", "apiKey": "dummy"}}}
-    settings = {"provider": provider, "model": "anthropic/claude-sonnet-4-5"}
+    settings = {"provider": provider, "model": "anthropic/claude-sonnet-4-6"}
     settings["small_model"] = f"anthropic/{MODELS[agent][1]}"
     settings["agent"] = {"general": {"model": f"anthropic/{MODELS[agent][1]}"}}
     _write(home / ".config" / "opencode" / "opencode.json", json.dumps(settings))

@@ -21,7 +21,7 @@ LADDERS = {
     "claude": ("claude-sonnet-4-5", "claude-opus-4-5"),
     "codex": ("gpt-6.2-sol", "gpt-6.3-astra"),
     "gemini": ("gemini-2.5-flash", "gemini-2.5-pro"),
-    "opencode": ("anthropic/claude-sonnet-4-5", "anthropic/claude-opus-4-5"),
+    "opencode": ("anthropic/claude-sonnet-4-6", "anthropic/claude-opus-4-5"),
 }
 SPARES = {agent: ladder[agent == "opencode"] for agent, ladder in LADDERS.items()}
 LAND = ("--land", "main", "--check", "grep hi hi")
