@@ -89,6 +89,20 @@ def test_its_commands_lack_its_key_unless_that_is_allowed(sandbox, agent, option
     assert KEY in sandbox.model.requests[3], run
 
 
+@pytest.mark.parametrize("is_file", [False, True])
+def test_the_users_own_settings_apply_and_still_hide_the_key(sandbox, is_file):
+    settings = json.dumps({"env": {"OWN_SETTING": "on"}})
+    if is_file:
+        (sandbox.home / "own.json").write_text(settings)
+        settings = str(sandbox.home / "own.json")
+    show = programs.shell("claude", "env | grep -e _KEY= -e OWN_SETTING")
+    sandbox.model.script = [show, Text("DONE: Looked.")]
+    options = ("--no-sandbox", "--", "--settings", settings)
+    run = work(sandbox, "claude", with_key(sandbox, "claude"), *options)
+    assert "OWN_SETTING=on" in sandbox.model.requests[1], run
+    assert KEY not in sandbox.model.requests[1]
+
+
 def test_the_sandbox_allows_the_gateway_of_codex_and_its_tier_is_priced(sandbox, monkeypatch):
     sandbox.machine.ok("budget", "set", "/", "--cost", "20")
     costs = []

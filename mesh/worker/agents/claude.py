@@ -6,6 +6,7 @@ import json
 import os
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.allowances import INCLUDED_USAGE, Allowance, latest
@@ -37,6 +38,10 @@ _LOGIN_TRIES_MAX: Final = 2
 _ABORTED: Final = re.compile(r"max_|abort|refusal|exceeded|exhausted|too_long|^error")
 _WINDOW_NAMES: Final = {"five_hour": "5 hours", "seven_day": "7 days"}
 _KEYS: Final = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN")
+#: Keeps its keys from its shell commands. A hook in `--settings` would give way to the user's own
+#: option. `CLAUDE_CODE_SUBPROCESS_ENV_SCRUB` would also remove the task's token, and leave empty
+#: files such as `package.json` in the worktree.
+_PLUGIN: Final = Path(__file__).with_name("claude_plugin")
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -44,25 +49,19 @@ def _argv(launch: Launch) -> list[str]:
     return [
         *("claude", "--mcp-config", json.dumps({"mcpServers": {"mesh": server}})),
         *("--allowedTools", "Bash,mcp__mesh", "--permission-mode", "acceptEdits"),
-        *_hiding_keys(launch),
+        *(("--plugin-dir", str(_PLUGIN)) if launch.private(*_KEYS) else ()),
         *launch.model_option,
         *("--output-format", "stream-json", "--verbose", "-p"),
     ]
 
 
-def _hiding_keys(launch: Launch) -> list[str]:
-    """
-    Return the options that keep its keys from its shell commands.
-
-    `CLAUDE_CODE_SUBPROCESS_ENV_SCRUB` would also remove the task's token, and leave empty files
-    such as `package.json` in the worktree.
-    """
-    if not (keys := launch.private(*_KEYS)):
-        return []
-    hook = {"type": "command", "command": f'echo unset {" ".join(keys)} >> "$CLAUDE_ENV_FILE"'}
-    return launch.default(
-        "--settings", json.dumps({"hooks": {"SessionStart": [{"hooks": [hook]}]}})
-    )
+def _variables(launch: Launch) -> dict[str, str]:
+    return {
+        # It kills subagents in the background after ten minutes, and reports success. Without that
+        # limit it would wait for ever for a server that it has started.
+        "CLAUDE_CODE_DISABLE_BACKGROUND_TASKS": "1",
+        "MESH_UNSET": " ".join(launch.private(*_KEYS)),
+    }
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -278,9 +277,7 @@ PROFILE: Final = Profile(
     _read_event,
     resume=lambda session: ["--resume", session],
     escape=lambda prompt: escape_mentions(prompt, after=r"(?<!\S)"),
-    # It kills subagents in the background after ten minutes, and reports success. Without that
-    # limit it would wait for ever for a server that it has started.
-    variables={"CLAUDE_CODE_DISABLE_BACKGROUND_TASKS": "1"},
+    variables=_variables,
     login=_LOGIN,
     conversation=Conversation(
         ".claude/projects",

@@ -108,11 +108,12 @@ class AgentDriver:
             if self.sessions
             else None
         )
+        defaults = profile.variables(self.launch)
         command = Command(
             self.argv(folder, choice),
             profile.encode(job.prompt),
             {
-                **{name: os.environ.get(name, it) for name, it in profile.variables.items()},
+                **{name: os.environ.get(name, it) for name, it in defaults.items()},
                 **(session.environment if session else {}),
                 **self._variables(choice),
                 **_mask_variable(folder),

@@ -253,6 +253,10 @@ def _ignore(_transcript: Transcript, _line: str) -> None:
     return
 
 
+def _no_variables(_launch: Launch) -> Mapping[str, str]:
+    return {}
+
+
 @frozen
 class Profile:
     """
@@ -268,7 +272,7 @@ class Profile:
         resume: Returns the further arguments that continue a session.
         escape: Protects a prompt from syntax that the program would interpret.
         hides_cut_off: Whether its events do not tell when an answer hit the output limit.
-        variables: For its environment, unless the user has set them.
+        variables: Returns variables for its environment, unless the user has set them.
         missing_allowances: Asks for the allowances that a run's reports have left out.
         login: What it needs in a sandbox.
         conversation: What a sandbox keeps of its home. By default, the folder of a `custom` agent.
@@ -282,7 +286,7 @@ class Profile:
     resume: Callable[[str], list[str]] | None = None
     escape: Callable[[str], str] = str
     hides_cut_off: bool = False
-    variables: Mapping[str, str] = field(factory=dict)
+    variables: Callable[[Launch], Mapping[str, str]] = _no_variables
     missing_allowances: Callable[[Sequence[Allowance], Clock], list[Allowance]] | None = None
     login: Login = field(factory=Login)
     conversation: Conversation = _STATE

@@ -54,3 +54,16 @@ def test_setup_asks_for_no_login_when_the_sandbox_has_refused_the_model(site):
     run = site.machine.run("setup", "--yes", "--agent", "claude", cwd=site.clone, PATH=path)
     assert f"git config --add mesh.allowHost {server.host}" in run.stdout + run.stderr, run
     assert "log in" not in run.stdout + run.stderr
+
+
+def test_setup_does_not_blame_the_hosts_that_codex_can_do_without(site):
+    # The sandbox's proxy refuses the name, and looks nothing up.
+    failure = {"type": "turn.failed", "error": {"message": "The reply was cut off"}}
+    program(site.folder, "codex", f"{FETCH} http://ab.chatgpt.com/; echo '{json.dumps(failure)}'")
+    write(site.clone / ".mesh/project.toml", 'target = "main"\ncheck = "true"\n')
+    site.sh("git add -A && git commit -qm Confine && git push -q origin main")
+    site.start_node()
+    path = f"{site.folder / 'bin'}:{os.environ['PATH']}"
+    run = site.machine.run("setup", "--yes", "--agent", "codex", cwd=site.clone, PATH=path)
+    assert "The reply was cut off" in run.stdout + run.stderr, run
+    assert "allowHost" not in run.stdout + run.stderr
