@@ -13,6 +13,9 @@ Two rules follow from the callers:
   must run although its task has been stopped.
 
 A handler's own swarm is left out of both, since its limits are for that handler alone.
+
+A submitted task is no child, but stays under the limits of its maker's project. If a key or a
+handler's swarm takes it out of that project, it names the project as its caller.
 """
 
 from __future__ import annotations
@@ -69,7 +72,7 @@ def caller_writes(
     store: Store, child: WorknodeId, caller: WorknodeId | None, *, is_new: bool
 ) -> list[Write]:
     """
-    Return the write that names a *caller* of a keyed task, which is None unless a task awaits it.
+    Return the write that names a *caller* of a shared task. None stands for anyone.
 
     A task that was created for no such caller stays its own.
     """
@@ -131,22 +134,31 @@ def with_payers(store: Store, task: WorknodeId | None) -> list[WorknodeId]:
     return list(found)
 
 
+def paying_tasks(store: Store, task: WorknodeId) -> list[WorknodeId]:
+    """Like `with_payers`, without the project of a submitted task."""
+    return [it for it in with_payers(store, task) if _is_task(store, it)]
+
+
+def _is_task(store: Store, item: WorknodeId) -> bool:
+    return (creation := store.creation(item)) is None or creation[1].kind in CLAIMABLE
+
+
 # -- what covers a child ------------------------------------------------------------------------
 
 
 def handler_swarm_writes(store: Store, swarm: WorknodeId) -> list[Write]:
     """Return the write that marks a handler's own swarm, unless it has that mark."""
-    return [] if _is_of_handler(store, swarm) else [SetRegister(swarm, *_OF_HANDLER[:2], True)]
+    return [] if is_of_handler(store, swarm) else [SetRegister(swarm, *_OF_HANDLER[:2], True)]
 
 
-def _is_of_handler(store: Store, item: WorknodeId) -> bool:
+def is_of_handler(store: Store, item: WorknodeId) -> bool:
     return store.value(item, *_OF_HANDLER[:2]) is True
 
 
 @per_parent
 def _passed_on(store: Store, caller: WorknodeId) -> list[WorknodeId]:
     """Return a caller and the items above it whose limits reach its children."""
-    return [item for item in lineage(store, caller) if not _is_of_handler(store, item)]
+    return [item for item in lineage(store, caller) if not is_of_handler(store, item)]
 
 
 def charged_through(store: Store, payer: WorknodeId | None) -> list[WorknodeId]:
@@ -238,10 +250,15 @@ def home_of(store: Store, task: WorknodeId) -> WorknodeId | None:
     """Return the parent of a task's children: its nearest container below the root, if any."""
     home = None
     for item in reversed(_passed_on(store, task)[:-1]):
-        if (creation := store.creation(item)) is None or creation[1].kind in CLAIMABLE:
+        if _is_task(store, item):
             break
         home = item
     return home
+
+
+def project_of(store: Store, maker: WorknodeId) -> WorknodeId | None:
+    """Return the container whose limits cover what *maker* submits: its outermost caller's home."""
+    return home_of(store, [maker, *_sole_callers(store, maker)[0]][-1])
 
 
 def settings_place(store: Store, task: WorknodeId) -> WorknodeId | None:

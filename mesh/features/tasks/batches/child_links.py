@@ -9,9 +9,11 @@ from typing import Any
 from capability.ids import WorknodeId
 from mesh.core.errors import Denied
 from mesh.core.step_keys import is_derived_key
+from mesh.core.writes import Write
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.items.task_families import caller_writes
+from mesh.worknode.items.task_families import caller_writes, project_of
+from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.resumption.made_tasks import known_maker, link_write, linked_maker, maker_write
 from mesh.worknode.resumption.parts import address_of
 from mesh.worknode.syntax.text import id_bytes
@@ -44,6 +46,23 @@ async def name_caller(
     if writes:
         with suppress(Denied):
             await context.submit(writes)
+
+
+async def name_project(
+    context: Context, maker: WorknodeId, submitted: Iterable[tuple[Any, str | None]]
+) -> None:
+    """Keep the tasks that *maker* has submitted to no place of its own under its project."""
+    store = context.node.replica.store
+    project = project_of(store, maker)
+    writes: list[Write] = []
+    for task, _ in submitted:
+        if (item := id_bytes(task["id"])) is None or not store.exists(item):
+            continue
+        is_covered = project is None or project in lineage(store, item)
+        is_new = not task["existed"]
+        writes += caller_writes(store, item, None if is_covered else project, is_new=is_new)
+    if writes:
+        await context.submit(writes)
 
 
 async def link_children(context: Context, maker: WorknodeId, made: Iterable[WorknodeId]) -> None:

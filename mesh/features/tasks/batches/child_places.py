@@ -16,6 +16,7 @@ from mesh.features.policy import tenants
 from mesh.operations.context import Context
 from mesh.worknode.items.compose import shared_key
 from mesh.worknode.items.declared import scope_of
+from mesh.worknode.items.task_families import is_of_handler
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.resumption.made_tasks import made_by_era
 from mesh.worknode.syntax.text import id_text
@@ -25,7 +26,7 @@ class Placing:
     """
     Adjusts the arguments of `create` for one request of a *maker*'s run.
 
-    With *is_beside*, the program has named no place, and the tasks' parent is the maker's home.
+    With *is_beside*, the program has named no place for them.
     """
 
     def __init__(self, context: Context, maker: WorknodeId, *, is_beside: bool) -> None:
@@ -52,7 +53,9 @@ class Placing:
         context = self._context
         given = {**given, "made_by": id_text(self._maker)}
         parent = context.subtree(given.get("under"))
-        if self._is_beside and scope_of(context.node.replica.store, parent) != parent:
+        store = context.node.replica.store
+        is_in_project = scope_of(store, parent) != parent and not is_of_handler(store, parent)
+        if self._is_beside and is_in_project:
             given["key"] = key + BESIDE_SUFFIX
         return self._with_region(parent, given) if self._region else given
 

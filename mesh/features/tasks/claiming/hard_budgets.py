@@ -34,7 +34,7 @@ from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
-from mesh.worknode.items.task_families import payer_of, with_payers
+from mesh.worknode.items.task_families import payer_of, paying_tasks
 from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.gates import check_id, checked_task
 from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
@@ -197,7 +197,7 @@ def _head_below(node: Node, task: WorknodeId, subtree: WorknodeId) -> WorknodeId
     """Return the current part of the outermost caller that holds *task* back below a budget."""
     store = node.replica.store
     holding = node.tasks.holding(task)
-    for caller in reversed(with_payers(store, task)):
+    for caller in reversed(paying_tasks(store, task)):
         if caller in holding and is_within(store, caller, subtree):
             return last_part(node.replica, caller)
     return task
