@@ -205,7 +205,8 @@ def holding_items(
     chains = [[it, *_sole_callers(store, it)[0]] if it else [] for it in several]
     if not (callers or chains):
         return []
-    if is_spared and any(is_spared(it) for chain in (callers, *chains) for it in chain):
+    # A hook waits for a shared child, which cannot be cancelled while another caller wants it.
+    if is_spared and {any(map(is_spared, chain)) for chain in chains} == {True, False}:
         return []
     found = [it for caller in callers for it in _passed_on(store, caller)]
     if chains:

@@ -8,5 +8,5 @@ decision is a fact in the task's history, from which every replica derives the s
 `completion` has `mesh done` and `mesh fail`. `review` writes a delivery and its verdicts, decides
 who may give a verdict, and accepts or rejects the delivery. `reconciler` writes what needs nobody's
 decision, such as a task's `status` after a race, or the completion of a goal. It also keeps a
-restarted task and its current part in line.
+restarted task and its current part in line, and cancels the children that `held_children` finds.
 """
