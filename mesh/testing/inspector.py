@@ -19,6 +19,7 @@ from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
 from mesh.features.reporting.progress.ready_times import ready_since_ms
 from mesh.features.reporting.waiting.waits import Waits
+from mesh.features.tasks.batches.mapped_tasks import open_children
 from mesh.features.tasks.outcomes.results import BODY
 from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
@@ -144,7 +145,7 @@ class Inspector:
             runs_before, count = known.awaited or (None, 0)
             if runs_before == len(runs) and len(messages_of(node.replica, task)) > count:
                 reason = f"its message is on {name}, and has not reached {runs[-1].node}"
-                self._note_cut_off_message(known, len(runs), reason)
+                self._note_cut_off(known, len(runs), reason)
             return
         row = node.tasks.row(task)
         assert row is not None
@@ -153,6 +154,9 @@ class Inspector:
         )
         was_receiving = known.awaited is not None
         known.awaited = (len(runs), len(messages_of(node.replica, task))) if is_receiving else None
+        if not self._ledger.is_whole and (reason := self._cut_off_end(name, node, task)):
+            self._note_cut_off(known, len(runs), reason)
+            return
         if stage not in _REASONS or any(run.ended_s == math.inf for run in runs):
             if not (is_receiving and was_receiving):
                 known.over.add(len(runs))
@@ -170,7 +174,17 @@ class Inspector:
         reason = wait.reason if found is None else f"{name} said: {found.wait['message']}"
         known.waits[len(runs)] = Wait(wait.began_s, now_s - wait.began_s, reason)
 
-    def _note_cut_off_message(self, known: _Task, runs: int, reason: str) -> None:
+    def _cut_off_end(self, name: str, node: Node, task: WorknodeId) -> str | None:
+        """Name a task for which *task* waits here, although it has ended on another node."""
+        obstacle = node.tasks.waits.obstacle(task, node.now().wall_ms)
+        children = open_children(Context(node, is_running=True), task)
+        for other in (*children, *(obstacle.on if obstacle else ())):
+            awaited = self._tasks.get(id_text(other))
+            if awaited is not None and awaited.ends and name not in awaited.ends:
+                return f"{awaited.path} has ended on {min(awaited.ends)}, unknown to {name}"
+        return None
+
+    def _note_cut_off(self, known: _Task, runs: int, reason: str) -> None:
         now_s = self._ledger.clock()
         is_new = runs not in known.waits or runs in known.over
         began_s = now_s if is_new else known.waits[runs].began_s
@@ -282,7 +296,7 @@ def _end_text(node: Node, shown: Mapping[str, Any]) -> str:
     elif stage == Stage.FAILED:
         # After a partition, the last attempt may be one that has lost its claim.
         reasons = (it["reason"] for it in reversed(shown.get("attempts") or ()))
-        detail = next(filter(None, reasons), "")
+        detail = next(filter(None, reasons), "") or (shown.get("wait") or {}).get("message", "")
     return f"{stage}: {detail}" if detail else stage
 
 

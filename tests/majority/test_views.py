@@ -28,7 +28,7 @@ def test_status_health_metrics_and_the_report_name_the_missing_hosts():
         lost = app.on("c")
         assert (gauges(lost), health(lost)["ok"], causes(lost)) == ([1, 0], True, [])
         app.cluster.partition("c")
-        app.sleep(2)
+        app.sleep(6)
         assert (gauges(near), health(near)["ok"]) == ([1, 1], True)
         assert causes(near) == [
             "this machine reaches 2 of the 3 hosts of /test/Service, and misses c"
@@ -46,6 +46,7 @@ def test_status_health_metrics_and_the_report_name_the_missing_hosts():
         near.update(SWARM, set={"when_apart": "continue"})
         app.cluster.converge()
         app.cluster.partition("c")
+        app.sleep(6)
         assert (gauges(lost), health(lost)["ok"]) == ([0, 2], True)
         assert "only `once` steps need" in tree.show(lost.ask("show", node=SWARM))
 

@@ -55,6 +55,7 @@ def test_no_task_is_left_to_a_worker_that_would_not_take_it_now():
         assert starts_at_once("is busy")
         scene.cluster.sleep(5)
         scene.cluster.partition("eu", "us")
+        scene.cluster.sleep(5)
         assert starts_at_once("is cut off", on="ohio")
 
 

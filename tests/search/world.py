@@ -88,6 +88,7 @@ class World:
         #: The number of the fault that keeps each host down, or that cuts it off.
         self._deaths: dict[str, int] = {}
         self._cuts: list[int] = []
+        self._unlinked: list[str] = []
         self._note_logged_errors()
         for host in cluster.names:
             self._connect(host)
@@ -256,8 +257,10 @@ class World:
             self.note("healed", id=number)
 
     def split(self, host: str) -> None:
+        """Cut a host off by closing its connections, as a firewall may."""
         self.note_cut("split", host, self.others(host))
-        self.cluster.partition(host)
+        self.cluster.unlink(host, self.others(host))
+        self._unlinked.append(host)
 
     def silence(self, host: str) -> None:
         """Cut a host off without closing a connection."""
@@ -265,6 +268,9 @@ class World:
         self.cluster.link(host, self.others(host), silent=True)
 
     def heal(self, _: str = "") -> None:
+        while self._unlinked:
+            host = self._unlinked.pop()
+            self.cluster.link(host, self.others(host))
         self.cluster.heal()
         while self._cuts:
             self.note("healed", id=self._cuts.pop())
