@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 @pytest.mark.parametrize("setting", ["share", pytest.param("continue", marks=pytest.mark.slow)])
-def test_a_silent_cut_repeats_few_calls_only_with_shares(setting):
+def test_a_short_silent_cut_repeats_few_calls(setting):
     calls = []
 
     def summarize(task):
@@ -42,4 +42,4 @@ def test_a_silent_cut_repeats_few_calls_only_with_shares(setting):
                 agent.result()
     assert results == [f"TEXT {n}" for n in range(40)]
     # Each of the four jobs may repeat the task that it took at the cut.
-    assert (len(calls) <= 44) is (setting == "share")
+    assert len(calls) <= 44

@@ -34,7 +34,8 @@ Each node publishes its workers in its profile. From the profiles, `takers` tell
 would take a ready task, and `paused_workers` lists the workers that are paused or slowed.
 `own_workers` reads the status of this machine's workers, and finds the frozen ones.
 `published_workers` is what other machines learn of that, and `worker_list` lists them all.
-`home_regions` uses that list to leave a task to an idle worker of the task's region.
+`home_regions` uses that list to leave a task to an idle worker of the task's region, and
+`absent_shares` leaves one to a machine that has just gone out of reach.
 
 For metrics, `run_times` has the durations of runs and steps, and `swarm_labels` names their swarms.
 """

@@ -36,6 +36,7 @@ from mesh.features.agents.claim_views import (
     work_view,
 )
 from mesh.features.runs import takers
+from mesh.features.runs.absent_shares import left_to_absent
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.empty_subtrees import EmptySubtrees
 from mesh.features.runs.first_claims import DEBOUNCE_S_MAX, QUIET_EVENTS_MAX, until_turn
@@ -320,7 +321,7 @@ class _Waiter:
         wanted = self._groups.narrowed(context, task_filter)
         return Search(
             context,
-            evolve(wanted, accept=accept, is_loop=True, remembers=True),
+            evolve(wanted, accept=accept, held_back=left_to_absent, is_loop=True, remembers=True),
             most=self.most,
             will_retry=True,
             head_starts=context.services.get(HeadStarts) if self.keeps_looking else None,

@@ -41,6 +41,7 @@ from mesh.features.reporting.waiting.untaken import (
     unserved_swarm,
     untaken,
 )
+from mesh.features.runs.absent_shares import AbsentShares
 from mesh.features.runs.paused_workers import (
     machines_with_held_jobs,
     paused_machines,
@@ -356,9 +357,17 @@ class Waits:
     def _held_back(self, task: WorknodeId) -> Found | None:
         node = self._context.node
         hiccup = hiccups.awaited_hiccup(node)
-        if hiccup is None or not hiccups.waits(node, hiccup, task):
+        if hiccup is not None and hiccups.waits(node, hiccup, task):
+            return Found(new_wait(APART, f"it {hiccups.WAITS.why}", "", needs_person=False))
+        shares = self._absent_shares
+        if shares is None or (owner := shares.owner(task)) is None:
             return None
-        return Found(new_wait(APART, f"it {hiccups.WAITS.why}", "", needs_person=False))
+        why = f"it {shares.obstacle_for(owner).why}; it is free by {shares.end_of(owner)}"
+        return Found(new_wait(APART, why, "", needs_person=False), f"{owner.hex()} left")
+
+    @cached_property
+    def _absent_shares(self) -> AbsentShares | None:
+        return AbsentShares.of(self._context)
 
     def _paced(self, task: WorknodeId) -> Found | None:
         if self._rates.obstacle(task) is None:

@@ -62,7 +62,8 @@ def test_the_report_counts_the_tasks_whose_steps_the_handlers_have_repeated(is_p
 
     with service(process, seed=1 + is_pruned) as (cluster, paris, ohio):
         paris.cancel(paris.create("Old", under="/Orders", input=0))
-        tasks = [paris.create(f"Scan {n}", under="/Orders", input=n).id for n in range(0, 21, 2)]
+        urgent = partial(paris.create, under="/Orders", priority="high")
+        tasks = [urgent(f"Scan {n}", input=n).id for n in range(0, 21, 2)]
         cluster.sleep(25)
         if is_pruned:
             assert paris.ask("prune", older_than="1s", yes=True)["items"]
@@ -136,7 +137,7 @@ def same_path(node, task):
 )
 def test_a_discarded_run_needs_a_person_if_it_contradicts_the_other(handler, said):
     with service(handler) as (cluster, paris, ohio):
-        task = paris.create("Order 17", under="/Orders")
+        task = paris.create("Order 17", under="/Orders", priority="high")
         cluster.sleep(5)
         cluster.partition("paris", "ohio")
         if handler not in {failure, same_path}:
