@@ -72,6 +72,13 @@ def inspect_process(pid: int) -> ProcessInfo | None:
     return ProcessInfo(Process(pid, fields[19]), int(fields[1]), argv, fields[0] == _ZOMBIE)
 
 
+def ancestor_pids(pid: int) -> Iterator[int]:
+    """Yield the PID of a process's parent, that of its parent, and so on."""
+    while (info := inspect_process(pid)) is not None and 0 < info.parent != pid:
+        pid = info.parent
+        yield pid
+
+
 def identity(pid: int) -> Process:
     """
     Return a process's PID and start time, which identify it even if the PID is reused.

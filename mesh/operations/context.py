@@ -74,6 +74,8 @@ class Context:
         process: The process whose exit ends the session; empty if there is none.
         is_person: Whether the caller is a person at a terminal.
         is_from_run: Whether the caller has said that it is a task's handler.
+        pid: The process at the other end of the socket; None if the call has come another way.
+        is_below_run: Returns whether a process that is running a task has started the caller.
         operation: The name of the operation; empty for the node's own background work.
         outer_operation: The operation that called this one, such as `mcp`; usually empty.
         token: The caller's HTTP token; None for the machine's owner, who uses the socket.
@@ -92,6 +94,8 @@ class Context:
     process: str = ""
     is_person: bool = False
     is_from_run: bool = False
+    pid: int | None = None
+    is_below_run: Callable[[], bool] = field(default=bool)
     operation: str = ""
     outer_operation: str = ""
     token: Token | None = None

@@ -69,6 +69,8 @@ class JsonLinesConnection:
     calls: Calls
     stream: trio.SocketStream
     buffer: bytearray
+    #: The client's process; 0 if it is unknown, as in another container.
+    pid: int = 0
     #: Whether no call is in progress, so that shutdown need not wait for it.
     is_idle: bool = field(default=True, init=False)
     _token: AttemptToken | None = field(default=None, init=False)
@@ -150,7 +152,7 @@ class JsonLinesConnection:
         elif request.get("progress") is True:
             await self._send(*await self._call_with_progress(operation, args))
         else:
-            await self._send(*await self.calls.call(operation, args, self._token))
+            await self._send(*await self.calls.call(operation, args, self._token, self.pid))
 
     async def _call_with_progress(
         self, operation: Operation, args: object
@@ -177,7 +179,7 @@ class JsonLinesConnection:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(forward)
             with sender, report_progress_to(note), report_activity_to(note_activity):
-                return await self.calls.call(operation, args, self._token)
+                return await self.calls.call(operation, args, self._token, self.pid)
 
     async def _send(self, document: dict[str, Any], status: int) -> None:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))
@@ -197,7 +199,9 @@ class JsonLinesConnection:
                 limit_at_stop(operation, scope)
             self._listened = operation, scope
             try:
-                response = await self.calls.listened(operation, args, send_item, self._token)
+                response = await self.calls.listened(
+                    operation, args, send_item, self._token, self.pid
+                )
             finally:
                 self._listened = None
         if not scope.cancelled_caught:

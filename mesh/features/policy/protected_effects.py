@@ -112,6 +112,11 @@ def _check_yes(context: Context, task: WorknodeId, confirmations: list[Thread]) 
             "only a person can confirm this, not a handler, a worker's command or a coding agent",
             hint="use `mesh answer` in a terminal of your own, or the web UI",
         )
+    if context.is_below_run():
+        raise Denied(
+            "only a person can confirm this, not a command of a program that is running a task",
+            hint="use `mesh answer` in a terminal of your own, or the web UI",
+        )
     if any(it.needs_approver for it in confirmations):
         _require_approver(context, task)
 
