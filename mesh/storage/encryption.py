@@ -23,7 +23,7 @@ from typing import Final
 
 from capability.passphrase import SALT_BYTES, WrongPassphrase, decrypt_stream, encrypt_stream
 from mesh.core.errors import Conflict, Denied, Precondition
-from mesh.storage import fscrypt
+from mesh.storage import copies, fscrypt
 from mesh.storage.fsync import full_fsync, sync_folder
 from mesh.storage.home import Home
 
@@ -86,6 +86,8 @@ def _replace(home: Home, staging: Path, passphrase: bytes) -> None:
             shutil.copytree(
                 home.path, staging, symlinks=True, copy_function=_copy, dirs_exist_ok=True
             )
+            if not copies.is_copy(home.path):
+                copies.mark_original(staging)
             for folder, _, _ in os.walk(staging):
                 sync_folder(Path(folder))
             _store_key(staging, key, passphrase)

@@ -16,12 +16,15 @@ import stat
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 from weakref import WeakSet
 
 from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeExists, HomeInUse, HomeMissing, HomeRefused
 from mesh.storage.fsync import sync_folder
+
+if TYPE_CHECKING:
+    from mesh.storage.shared_disks import Mark
 
 NAME: Final = "worknode-mesh"
 #: The options that starts have saved while `config.toml` was a link. They override that file.
@@ -61,10 +64,12 @@ def _user_folder() -> Path:
 class HomeLock:
     """An exclusive file lock on a node's home, released whenever the process ends."""
 
-    __slots__ = ("__weakref__", "_handle")
+    __slots__ = ("__weakref__", "_handle", "mark")
 
     def __init__(self, handle: int) -> None:
         self._handle = handle
+        #: On a shared file system, it keeps other hosts out.
+        self.mark: Mark | None = None
         _LOCKS.add(self)
 
     def __enter__(self) -> Self:
@@ -79,6 +84,8 @@ class HomeLock:
 
     def release(self) -> None:
         """Release the lock. Further calls have no effect."""
+        if self.mark is not None:
+            self.mark.remove()
         # Keep the file: after an unlink, two processes could lock different files of this name.
         if self._handle >= 0:
             os.close(self._handle)
@@ -153,9 +160,14 @@ class Home:
 
         Raises:
             HomeRefused: The folder exists and is not private to this user.
+            Precondition: A new home would be on a shared file system.
             StorageError: Disk I/O failed.
         """
+        from mesh.storage.shared_disks import refuse_new  # noqa: PLC0415 - see above
+
         home = cls(path)
+        if not os.path.lexists(home.key_path):
+            refuse_new(home.path, "home", remedy="choose a local disk: --home or MESH_HOME")
         try:
             home.path.parent.mkdir(parents=True, exist_ok=True)
             try:
@@ -219,6 +231,11 @@ class Home:
     @property
     def database_path(self) -> Path:
         return self.path / "mesh.db"
+
+    @property
+    def recovery_code_path(self) -> Path:
+        """Where `mesh.init` saves the recovery code, until a person moves it."""
+        return self.path / "recovery" / "code"
 
     @property
     def lock_path(self) -> Path:
@@ -336,8 +353,20 @@ class Home:
 
         Raises:
             HomeInUse: Another process holds the lock.
+            Precondition: The home is on a shared file system, and another host has it open.
             StorageError: The lock file cannot be opened.
         """
+        from mesh.storage.shared_disks import Mark  # noqa: PLC0415 - see above
+
+        lock = self._lock_here()
+        try:
+            lock.mark = Mark.of(self.database_path)
+        except BaseException:
+            lock.release()
+            raise
+        return lock
+
+    def _lock_here(self) -> HomeLock:
         if self.path in _PROCESS_LOCKS:
             return HomeLock(os.dup(_PROCESS_LOCKS[self.path].fileno()))
         flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC

@@ -19,8 +19,10 @@ _TEMPORARY_FOLDERS: Final = ("/tmp", "/var/tmp", "/usr/tmp")  # noqa: S108 - onl
 #: The file systems of networks, and those by which a virtual machine sees its host's folders.
 _SHARED_TYPES: Final = re.compile(
     r"nfs4?|cifs|smb3|smbfs|afpfs|webdav|9p|virtiofs|fakeowner|vboxsf|prl_fs"
-    r"|fuse\.(grpcfuse|osxfs|sshfs|vmhgfs-fuse)"
+    r"|lustre|gpfs|ceph|beegfs|fuse\.(grpcfuse|osxfs|sshfs|vmhgfs-fuse|glusterfs|gcsfuse)"
 )
+#: How gVisor and Kata give a container its own root folder.
+_SANDBOX_ROOTS: Final = {(Path("/"), "9p"), (Path("/"), "virtiofs")}
 _MOUNTS: Final = Path("/proc/self/mounts")
 _ESCAPE: Final = re.compile(rb"\\([0-7]{3})")
 
@@ -39,12 +41,18 @@ def temporary_folder(home: Path) -> Path | None:
     return folder
 
 
+def shared_type(path: Path, *, besides_own_root: bool = False) -> str:
+    """Return the type of the file system of a resolved *path*; empty unless it is shared."""
+    above = [(folder, kind) for folder, kind in _mounts() if path.is_relative_to(folder)]
+    # Of two mounts at one folder, the later one hides the earlier.
+    folder, kind = max(reversed(above), key=lambda it: len(it[0].parts), default=(path, ""))
+    is_own_root = besides_own_root and (folder, kind) in _SANDBOX_ROOTS
+    return kind if _SHARED_TYPES.fullmatch(kind) and not is_own_root else ""
+
+
 def shared_mount_warning(home: Path) -> str | None:
     """Name the risk if *home*, a resolved path, is on a shared or network file system."""
-    above = [(folder, kind) for folder, kind in _mounts() if home.is_relative_to(folder)]
-    # Of two mounts at one folder, the later one hides the earlier.
-    _, kind = max(reversed(above), key=lambda it: len(it[0].parts), default=(home, ""))
-    if not _SHARED_TYPES.fullmatch(kind):
+    if not (kind := shared_type(home)):
         return None
     return (
         f"the home {home} is on a shared or network file system ({kind}), where SQLite can corrupt "

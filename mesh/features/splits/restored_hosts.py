@@ -1,4 +1,4 @@
-"""A restored node notes where it was the only host; see `mesh.worknode.tickets.lost_tickets`."""
+"""A restored or copied node notes where it was the only host; see `tickets.lost_tickets`."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from mesh.worknode.tickets.lost_tickets import Loss, loss_write, lost_ms
 
 _PERIOD_S: Final = 0.2
 _QUIET_S: Final = 3_600.0
+#: How long after its start a copied node waits for its peers before it writes. A guess.
+_PEERS_MS: Final = 5_000
 
 
 async def keep_noting(node: Node) -> None:
@@ -24,7 +26,7 @@ async def keep_noting(node: Node) -> None:
         await node.settled()
         if not (at_ms := node.replica.recovery.unnoted_loss_ms):
             return _QUIET_S
-        if node.replica.writer.blocked:
+        if node.replica.writer.blocked or _awaits_peers(node):
             return _PERIOD_S
         store = node.replica.store
         swarms = [it for it in store.unfinished_with(LISTS[1]) if store.cell(it, LISTS) is not None]
@@ -37,6 +39,13 @@ async def keep_noting(node: Node) -> None:
         return _QUIET_S
 
     await poll(node, "restored host", step, _PERIOD_S, starts_now=True)
+
+
+def _awaits_peers(node: Node) -> bool:
+    """Whether a peer may be about to report later entries of this log, which a write would fork."""
+    recovery = node.replica.recovery
+    is_early = node.now().mono_ms - node.began_ms < _PEERS_MS
+    return is_early and not (recovery.has_no_peers or recovery.restored_ms)
 
 
 def _is_only_host(node: Node, item: WorknodeId) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +21,7 @@ from mesh.core.errors import (
     StorageError,
     Unavailable,
 )
+from mesh.storage.shared_disks import Mark, refuse_new
 
 #: "mesh" in ASCII: the application id that distinguishes a task file from other databases.
 APPLICATION: Final = 0x6D657368
@@ -85,22 +86,16 @@ class TaskFile:
         self._lock = threading.Lock()
         if not path.exists() and not may_create:
             raise NotFound(f"{path} does not exist", hint="check the path of the task file")
-        try:
-            self.database = sqlite3.connect(
-                path, timeout=BUSY_S_MAX, isolation_level=None, check_same_thread=False
-            )
-        except sqlite3.Error as error:
-            raise LocalError(
-                f"the task file {path} cannot be opened: {error}",
-                hint="check that its folder exists and is writable",
-            ) from (error)
-        self.database.row_factory = sqlite3.Row
-        try:
+        if not path.exists():
+            refuse_new(path, "task file", remedy="choose a local disk, or use a mesh")
+        with ExitStack() as opened:
+            if mark := Mark.of(path.resolve()):
+                opened.callback(mark.remove)
+            self.database = opened.enter_context(closing(_connect(path)))
+            self.database.row_factory = sqlite3.Row
             with _translate_errors(path):
                 self._prepare()
-        except BaseException:
-            self.database.close()
-            raise
+            self._opened = opened.pop_all()
 
     def _prepare(self) -> None:
         with self._transaction("BEGIN"):
@@ -189,7 +184,19 @@ class TaskFile:
     def close(self) -> None:
         """Close the connection."""
         with self._lock:
-            self.database.close()
+            self._opened.close()
+
+
+def _connect(path: Path) -> sqlite3.Connection:
+    try:
+        return sqlite3.connect(
+            path, timeout=BUSY_S_MAX, isolation_level=None, check_same_thread=False
+        )
+    except sqlite3.Error as error:
+        raise LocalError(
+            f"the task file {path} cannot be opened: {error}",
+            hint="check that its folder exists and is writable",
+        ) from error
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from mesh.worknode.tickets import once
 from mesh.worknode.tickets.lost_tickets import loss_for
 
 AFTER_A_LOSS: Final = (
-    "may have made its `once` call already, since a host was restored from a backup or forgotten"
+    "may have made its `once` call already, since a host was restored, copied or forgotten"
 )
 
 
