@@ -358,6 +358,11 @@ def space(home: object, free_bytes: int) -> Finding:
     return Finding("space", free_bytes >= FREE_BYTES_MIN, found, "free space, or writes will fail")
 
 
+def move_code(path: str) -> str:
+    """Say that the recovery code is still in the home."""
+    return f"move {path} off this machine, or the recovery code is lost with it"
+
+
 def clock(status: Mapping[str, Any]) -> Finding | None:
     """Check this machine's clock against those of connected peers; None without measurements."""
     peers = [peer for peer in status["peers"] or () if peer.get("skew_ms") is not None]

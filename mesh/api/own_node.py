@@ -131,12 +131,12 @@ class Founding(Membership):
     def _keep(self, recovery_code: str) -> None:
         self.recovery_code = recovery_code
         # Inside the home it is hidden from sandboxes and from other users, and no backup has it.
-        folder = self._plan.home / "recovery"
-        folder.mkdir(mode=0o700, exist_ok=True)
-        (folder / _GITIGNORE).write_text("*\n")
-        replace_file(folder / "code", f"{recovery_code}\n", mode=0o600, is_durable=True)
+        path = Home(self._plan.home).recovery_code_path
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        path.with_name(_GITIGNORE).write_text("*\n")
+        replace_file(path, f"{recovery_code}\n", mode=0o600, is_durable=True)
         sys.stderr.write(
-            f"mesh: move {folder / 'code'} off this machine; with that recovery code, another "
+            f"mesh: move {path} off this machine; with that recovery code, another "
             "member can replace this one\n"
         )
 

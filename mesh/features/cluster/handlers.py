@@ -49,7 +49,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.version import VERSION
 from mesh.replica.authority.reusable import Reusable, Terms
-from mesh.replica.transient import current_members, ephemeral_label, forget_write
+from mesh.replica.transient import current_members, ephemeral_label, forget_write, lasting_members
 from mesh.storage.worker_registry import registrations
 from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.syntax.fuzzy_match import searchable
@@ -89,6 +89,8 @@ class StatusResult(NodeStatus):
     tickets: list[TicketView]
     pruning: PruningStatus | None
     majorities: NotRequired[list[MajorityView]]
+    #: The file with the recovery code, while it is in the home and another member could use it.
+    recovery_code_file: NotRequired[str | None]
 
 
 class SyncResult(TypedDict):
@@ -159,7 +161,15 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "tickets": ticket_views(context),
         "pruning": pruning_status(context),
         "majorities": majority_views(context),
+        "recovery_code_file": _recovery_code_file(context),
     }
+
+
+def _recovery_code_file(context: Context) -> str | None:
+    node = context.node
+    path = node.home.recovery_code_path
+    is_needed = path.exists() and len(lasting_members(node.replica.entry_store)) > 1
+    return str(path) if is_needed else None
 
 
 async def _duplicates(context: Context) -> int:

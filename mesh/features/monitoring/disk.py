@@ -51,10 +51,17 @@ class DiskUsage(TypedDict):
 
 @define
 class _TableSizes:
-    """The cached sizes of a node's database tables, and of its large folders by name."""
+    """The cached sizes of a node's database tables."""
 
     by_category: dict[str, int] = field(factory=dict)
-    folders: dict[str, int] = field(factory=dict)
+    measured_s: float = float("-inf")
+
+
+@define
+class _FolderSizes:
+    """The cached sizes of a home's large folders."""
+
+    by_name: dict[str, int] = field(factory=dict)
     measured_s: float = float("-inf")
 
 
@@ -68,9 +75,8 @@ async def disk(node: Node) -> DiskUsage:
     now_s = trio.current_time()
     if now_s - cache.measured_s > CACHE_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
-        cache.folders = {}
         cache.measured_s = now_s
-    files = await trio.to_thread.run_sync(_files, node.home.path, cache.folders)
+    files = await _home_files(node)
     tables = cache.by_category
     # Free pages, the write-ahead log, and growth since the tables were measured.
     files["other"] = max(0, files.pop("database") - sum(tables.values()))
@@ -83,6 +89,27 @@ async def disk(node: Node) -> DiskUsage:
         "entry_bytes": round(entry_bytes, 1) or None,
         "a_day": _daily_growth(node, entry_bytes),
     }
+
+
+async def daily_home_growth(node: Node) -> float:
+    """
+    Estimate the bytes that the whole home gains in a day, without reading the database.
+
+    The home is assumed to grow with its log. A younger log counts as a day old, so that one import
+    is not taken for an hourly one.
+    """
+    files = await _home_files(node)
+    count, days = _recent_entries(node)
+    growing = files["database"] + files["index"] + files["files"]
+    return growing * count / max(node.replica.table.last, 1) / max(days, 1)
+
+
+async def _home_files(node: Node) -> dict[str, int]:
+    cache = node.services.get(_FolderSizes)
+    if trio.current_time() - cache.measured_s > CACHE_S:
+        cache.by_name = {}
+        cache.measured_s = trio.current_time()
+    return await trio.to_thread.run_sync(_files, node.home.path, cache.by_name)
 
 
 def _database(path: Path) -> dict[str, int]:
@@ -143,11 +170,16 @@ def _daily_growth(node: Node, entry_bytes: float) -> int | None:
 
     Returns None if there is less than an hour of history.
     """
+    count, days = _recent_entries(node)
+    # Less than an hour of data is too little to extrapolate from.
+    return round(count * entry_bytes / days) if days > 1 / 24 else None
+
+
+def _recent_entries(node: Node) -> tuple[int, float]:
+    """Return the number of entries of the last `GROWTH_S` seconds, and the days that they span."""
     table = node.replica.table
     now_ms = node.now().wall_ms
     since_ms = now_ms - 1_000 * GROWTH_S
     count = table.count_since(pack(max(int(since_ms), 0), 0))
     began_ms = max(since_ms, milliseconds(table.hlcs[1])) if table.last else now_ms
-    days = (now_ms - began_ms) / 86_400_000
-    # Less than an hour of data is too little to extrapolate from.
-    return round(count * entry_bytes / days) if days > 1 / 24 else None
+    return count, (now_ms - began_ms) / 86_400_000
