@@ -154,6 +154,11 @@ class Attempt:
         return reason.text if reason and reason.outcome is Outcome.STOPPED else None
 
     @property
+    def is_finishing(self) -> bool:
+        """Whether the run has paid for its last model call."""
+        return self._is_finishing
+
+    @property
     def has_concluded(self) -> bool:
         return self.claim in _SELF_REPORTED
 

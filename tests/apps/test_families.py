@@ -140,7 +140,7 @@ def test_children_that_are_still_running_count_together(shop, limit):
     shop.m.set_budget(task, **limit)
     shop.serve(jobs=3)
     shop.sleep(25)
-    assert 5 <= len(paid) <= 6
+    assert 5 <= len(paid) <= 7, "each other child may finish its request"
     assert shop.m.list(stage="running") == []
 
 

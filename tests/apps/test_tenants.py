@@ -95,7 +95,7 @@ def test_only_the_apps_budget_holds_an_exempt_task_and_on_failure(shop):
     shop.with_tenants(running=1)
     m.set_budget("/Shop", cost=1, hard=True, each_tenant=True)
     m.set_rate("/Shop", "1/1h", each_tenant=True)
-    m.set_budget("/Shop", cost=4.5, hard=True)
+    m.set_budget("/Shop", cost=5, hard=True)
     shop.serve(jobs=4)
     _, held = chat.submit_many(m, [None, None], tenant="acme")
     shop.until(lambda: calls)

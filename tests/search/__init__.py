@@ -25,4 +25,7 @@ A feature joins in up to four places:
 No seed draws the feature `Batches` by itself. With `--only Batches`, a scenario has many short
 tasks, workers with up to twenty jobs, and a provider that refuses requests. Further checkers then
 account for every run and every request.
+
+Likewise, `--only Bills` draws a budget that runs out in each of its periods. The totals then say
+how many cents were paid while it was short, and how many of them bought nothing.
 """

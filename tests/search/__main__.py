@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from mesh.testing import Cluster
+from tests.judging.checkers.bills import cents_of
 from tests.judging.history import ALL
 from tests.judging.ledger import Line
 from tests.judging.programs import root_of
@@ -63,6 +64,7 @@ def run(first: int, last: int, features: tuple[str, ...], only: tuple[str, ...])
         _print_violations(found)
         has_restarted = any(end["outcome"] == "restarted" for end in outcome.history["end"])
         totals.update(seeds=1, failed=int(bool(found)), restarted=int(has_restarted))
+        totals.update(cents_of(outcome.history))
     print(json.dumps(totals))
     sys.exit(1 if totals["failed"] else 0)
 

@@ -81,7 +81,7 @@ def test_a_focused_scenario_has_just_its_features_and_what_they_need():
 
 def test_the_slow_tier_has_every_feature():
     drawn = {name for seed in range(101, 401) for name in draw_scenario(seed)["features"]}
-    assert drawn == set(FEATURES) - {"Batches"}, "`test_batches.py` has the seeds of that feature"
+    assert drawn == set(FEATURES) - {"Batches", "Bills"}, "those two have test files of their own"
 
 
 def test_shrinking_leaves_only_what_the_failure_needs():

@@ -79,8 +79,9 @@ class PartOf(TypedDict):
 
 class _Optional(TypedDict, total=False):
     has_input: bool
-    #: Only for the loop that has claimed the task.
+    #: These two are only for the loop that has claimed the task.
     input_details: str
+    is_exclusive: bool
     part_of: PartOf
     #: The name of the task's tenant.
     tenant: str

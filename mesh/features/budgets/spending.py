@@ -259,6 +259,11 @@ def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -
     return [known[subtree] for subtree, _ in budgets]
 
 
+def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
+    budgets = spending_on(node, task) if is_hard(node.replica.store, task) else ()
+    return [spending for spending in budgets if spending.budget.is_hard]
+
+
 def notable_spending(node: Node, *, may_lag: bool = False) -> list[Spending]:
     """
     Return the budgets that are nearly used up, or that miss the cost of some runs.

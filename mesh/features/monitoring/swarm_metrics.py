@@ -14,6 +14,7 @@ from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.features.runs.run_times import RunTimes
 from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
 from mesh.features.tasks.claiming.eligibility import over_budget
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.operations.context import Context
 from mesh.worknode.backlog.task import Row
 from mesh.worknode.lifecycle.gates import checked_task
@@ -83,6 +84,7 @@ class _Budgets:
 
     context: Context
     _is_over: dict[WorknodeId, bool] = field(factory=dict)
+    _lacks_room: dict[tuple[WorknodeId, str], bool] = field(factory=dict)
 
     def hold_back(self, task: WorknodeId, row: Row) -> bool:
         store = self.context.node.replica.store
@@ -95,7 +97,12 @@ class _Budgets:
             subject = store.parent(subject) or subject
         if subject not in self._is_over:
             self._is_over[subject] = over_budget(self.context, subject) is not None
-        return self._is_over[subject]
+        if self._is_over[subject]:
+            return True
+        alike = task if is_special or row.parent is None else row.parent, row.handler
+        if alike not in self._lacks_room:
+            self._lacks_room[alike] = Reserves(self.context.node).lack(task) is not None
+        return self._lacks_room[alike]
 
 
 def _add_tasks(context: Context, metrics: SwarmMetrics, columns: dict[WorknodeId, Column]) -> None:

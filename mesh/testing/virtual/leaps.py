@@ -29,6 +29,7 @@ from mesh.features.runs.own_workers import own_workers
 from mesh.features.runs.takers import Takers
 from mesh.features.splits.when_apart import absences
 from mesh.features.tasks.claiming.hard_budgets import whole_limits
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.features.tasks.outcomes.claim_outcomes import max_duration_s
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.node import Node
@@ -188,7 +189,10 @@ def _end_of_budgets(node: Node, task: WorknodeId) -> float:
         return _ANY_MOMENT
     if whole_limits(node, task):
         return math.inf
-    return min((next_relief_ms(node, it) for it in budgets if it.is_exhausted), default=_ANY_MOMENT)
+    spent = [it for it in budgets if it.is_exhausted]
+    if not spent and (lack := Reserves(node).lasting_lack(task)):
+        spent = [lack.spending]
+    return min((next_relief_ms(node, it) for it in spent), default=_ANY_MOMENT)
 
 
 def _end_of_absence(node: Node, task: WorknodeId) -> float:

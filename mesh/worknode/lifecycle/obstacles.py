@@ -71,6 +71,8 @@ class WaitReason(Enum):
     REPOSITORY = auto()
     #: A budget that covers it is used up.
     BUDGET = auto()
+    #: Running tasks have reserved what is left of a hard budget.
+    ROOM = auto()
     #: A rate that covers it allows no further start yet.
     RATE = auto()
     #: It belongs to a later phase of a plan that advances by itself.

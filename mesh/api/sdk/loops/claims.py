@@ -10,7 +10,7 @@ import anyio
 
 from crdt.classes import define
 from mesh.api.sdk.link import Link
-from mesh.api.sdk.loops.queues import NodeQueue, PolledQueue, Watched
+from mesh.api.sdk.loops.queues import News, NodeQueue, PolledQueue, Watched
 from mesh.api.sdk.process.helpers import RETRY_S
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
@@ -41,7 +41,7 @@ class Holder(Protocol):
     def watched(self) -> Watched | None:
         """Return what the node is to watch; None if no news can matter any more."""
 
-    def note_state(self, state: ClaimState, stop: str | None = None) -> None: ...
+    def note_news(self, news: News) -> None: ...
 
 
 class Running(Holder, Protocol):
@@ -64,8 +64,8 @@ class _Idle:
     def watched(self) -> Watched | None:
         return Watched(self.id, self.attempt, can_be_stopped=False) if self.is_held else None
 
-    def note_state(self, state: ClaimState, _stop: str | None = None) -> None:
-        self.is_held &= state is ClaimState.HELD
+    def note_news(self, news: News) -> None:
+        self.is_held &= news.state is ClaimState.HELD
 
 
 class Claims:
@@ -191,7 +191,7 @@ class Claims:
             news = {}
         for watched, holder in due:
             if found := news.get((watched.id, watched.attempt)):
-                holder.note_state(found.state, found.stop)
+                holder.note_news(found)
             if holder.watched():
                 self._watch_soon(holder)
             elif self._idle.get(holder.id) is holder:

@@ -71,6 +71,8 @@ class Watched(NamedTuple):
     id: str
     attempt: int
     can_be_stopped: bool
+    #: Whether its run knows that a budget is used up.
+    is_told: bool = False
 
 
 class News(NamedTuple):
@@ -80,10 +82,13 @@ class News(NamedTuple):
     stop: str | None = None
     #: No majority has stored the step that was sent.
     is_unconfirmed: bool = False
+    #: The run is not cancelled for `stop`, but ends at its next `spend` or step.
+    is_gentle: bool = False
 
     @classmethod
     def of(cls, run: Mapping[str, Any]) -> News:
-        return cls(ClaimState(run["state"]), run["stop"], run.get("is_unconfirmed", False))
+        flags = run.get("is_unconfirmed", False), run.get("is_gentle", False)
+        return cls(ClaimState(run["state"]), run["stop"], *flags)
 
 
 @define(eq=False)
@@ -150,7 +155,7 @@ class PolledQueue:
 
     async def watch(self, claims: Sequence[Watched]) -> dict[tuple[str, int], News]:
         news = {}
-        for task, attempt, _ in claims:
+        for task, attempt, *_ in claims:
             if await self._held_attempt(task) != attempt:
                 news[task, attempt] = News(ClaimState.SUPERSEDED)
         if not news:
@@ -326,10 +331,12 @@ class NodeQueue:
         runs = [[it.id, it.attempt] for it in watched if it.can_be_stopped]
         claims = [[it.id, it.attempt] for it in watched if not it.can_be_stopped]
         ask = self.link.ask
-        owner = self.link.caller.owner
+        more: dict[str, Any] = {"seconds": _WAIT_S, "owner": self.link.caller.owner}
+        if told := [it.id for it in watched if it.is_told]:
+            more["told"] = told
         polled = {}
         try:
-            news = await ask("loop_watch", runs=runs, claims=claims, seconds=_WAIT_S, owner=owner)
+            news = await ask("loop_watch", runs=runs, claims=claims, **more)
         except BackPressure:
             polled = await self._polled.watch([it for it in watched if not it.can_be_stopped])
             news = await ask("loop_report", runs=[[it, {"attempt": n}] for it, n in runs])

@@ -8,11 +8,12 @@ starts while a question is being sent.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 
 import anyio
 
+from mesh.api.sdk.process.context_managers import contextmanager
 from mesh.api.sdk.replay.scopes import Scope
 
 
@@ -33,6 +34,8 @@ class Traffic:
         self.has_asked = False
         self.calls_ended = 0
         self._resting: set[Scope] = set()
+        #: For each branch that waits for other tasks, or for the run's end: the step that it is in.
+        self._idle: list[Scope] = []
         #: `_asking` counts the questions that wait for their turn or are being sent. `_sending`
         #: counts only those that are being sent.
         self._asking = 0
@@ -52,8 +55,22 @@ class Traffic:
         self._resting.discard(scope)
         self._notify()
 
+    @contextmanager
+    def idling(self, scope: Scope) -> Iterator[None]:
+        self._idle.append(scope)
+        self._notify()
+        try:
+            yield
+        finally:
+            self._idle.remove(scope)
+
     def are_all_resting(self) -> bool:
         return self.running <= {outer for scope in self._resting for outer in scope.lineage()}
+
+    def are_all_idle(self) -> bool:
+        """Whether the run's end would cut off no step that is at work."""
+        waiting = (*self._resting, *self._idle)
+        return self.running <= {outer for scope in waiting for outer in scope.lineage()}
 
     async def turn_of_step(self) -> None:
         """Wait until no question is being sent. `has_asked` then says if one has ended the run."""

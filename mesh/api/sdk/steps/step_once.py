@@ -22,6 +22,7 @@ import anyio
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.errors import Fail, Snooze, Stopped
+from mesh.api.sdk.loops.queues import News
 from mesh.api.sdk.replay.digests import Fingerprint, digests_of
 from mesh.api.sdk.replay.returns import result_name
 from mesh.api.sdk.replay.scopes import Scope
@@ -209,8 +210,8 @@ class OnceCall:
         self._ticket = os.urandom(8).hex()
         try:
             state = await self._request("ask", self._ticket, self._text)
-            run.note_state(ClaimState(state["claim"]), state["stop"])
-            run.raise_if_stopped()
+            run.note_news(News.of({**state, "state": state["claim"]}))
+            await run.end_if_due(self._scope)
         except BaseException:
             with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
                 await self._request("withdraw", self._ticket)

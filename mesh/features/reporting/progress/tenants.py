@@ -9,6 +9,7 @@ from mesh.features.budgets.spending import spending_on
 from mesh.features.policy.rates import rate_text
 from mesh.features.policy.tenants import require_tenant
 from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.features.tree.task_history import Costs, costs_of
 from mesh.operations.args import TenantShowArgs
 from mesh.operations.context import Context
@@ -87,6 +88,8 @@ def wait_of(context: Context, tenant: WorknodeId) -> TenantWait | None:
             return TenantWait(code="budget", message="its budget is used up")
         if spending.is_exhausted:
             return TenantWait(code="swarm_budget", message="a budget above it is used up")
+    if Reserves(node).lack_below(tenant):
+        return TenantWait(code="budget", message="too little is left of its budget for its tasks")
     if rate := ReachedRates(context, heeds_turns=False).on(tenant):
         if rate.subtree == tenant:
             return TenantWait(code="rate", message=f"it has reached its rate of {rate_text(rate)}")

@@ -21,7 +21,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.questions import answer_hint, questions_of
 from mesh.features.budgets.budgets import reported_fraction, share_view, warning_of
-from mesh.features.budgets.spending import Spending, notable_spending, spending_on
+from mesh.features.budgets.spending import Spending, hard_budgets, notable_spending, spending_on
 from mesh.features.landing.presence import presences
 from mesh.features.landing.records import target_of
 from mesh.features.landing.revert_records import original_of
@@ -59,6 +59,7 @@ from mesh.features.tasks.claiming.once_waits import AFTER_A_LOSS
 from mesh.features.tasks.claiming.parked_claims import CLOCK_HINT, parked_obstacle
 from mesh.features.tasks.claiming.precedence import work_ahead
 from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.claiming.reserves import Lack, Reserves
 from mesh.features.tasks.finishing.review import subject_of
 from mesh.features.tasks.goals import file_requests, follow_ups, judgement
 from mesh.features.tasks.goals.breakdown import is_settling, proposing_goal
@@ -149,6 +150,7 @@ KINDS: Final = {
         "wait, or raise it: mesh budget set TENANT with --cost, --tokens or --runs",
     ),
     "after_reviews": ("little of the budget is left, so reviews go first", "mesh budget show"),
+    "room": ("waiting for running tasks that share the budget", "mesh budget show"),
     "costly": ("costly, so other work goes first", "see what it does: mesh logs {task}"),
     "rate": ("waiting for a rate", "wait, or raise it: mesh budget rate ITEM RATE"),
     "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
@@ -207,6 +209,7 @@ class Waits:
         self._takers = Takers(context)
         self._file_away = cache(partial(file_away, context))
         self._rates = ReachedRates(context)
+        self._reserves = Reserves(context.node)
         self._absences = absences(context.node)
         self._remedy = cache(partial(remedy, context))
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
@@ -233,10 +236,7 @@ class Waits:
         if stage is Stage.READY and (parked := parked_obstacle(self._context, task)):
             return Found(new_wait(CLOCK, f"it {parked.why}", CLOCK_HINT, needs_person=False))
         if stage is Stage.READY:
-            over = over_budget(self._context, task)
-            spent = self._over_budget(task, over.on[0]) if over else None
-            lasting = spent or next(iter(self.workers), None) or self._untaken(task)
-            return lasting or self._held_back(task) or self._paced(task) or self._yielding(task)
+            return self._ready(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -250,6 +250,19 @@ class Waits:
         is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
         obstacle = node.tasks.waits.obstacle(task, now_ms) if is_waiting else None
         return None if obstacle is None else self._obstructed(task, stage, obstacle)
+
+    def _ready(self, task: WorknodeId) -> Found | None:
+        if over := over_budget(self._context, task):
+            return self._over_budget(task, over.on[0])
+        lack = self._reserves.lack(task)
+        if lack is not None and lack.is_lasting:
+            return self._without_room(task, lack)
+        lasting = next(iter(self.workers), None) or self._untaken(task)
+        passing = lasting or self._held_back(task) or self._paced(task) or self._yielding(task)
+        if passing or lack is None:
+            return passing
+        why = f"it {lack.obstacle.why} {self._budget_name(lack.spending)}"
+        return self._own("room", task, why, needs_person=False)
 
     def apart(self, task: WorknodeId) -> Found | None:
         """Explain a ready or claimed task that is left to a member that is out of reach."""
@@ -332,22 +345,49 @@ class Waits:
 
     @cached_property
     def budgets(self) -> dict[WorknodeId, Found]:
-        """The exhausted budgets, by the subtree that they are set on."""
-        budgets = notable_spending(self._context.node, may_lag=not self._context.operation)
+        """The budgets that are exhausted, or have too little left for their tasks, by subtree."""
+        node = self._context.node
+        budgets = notable_spending(node, may_lag=not self._context.operation)
         spent = (one for one in budgets if reported_fraction(self._context, one) >= 1)
-        return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
+        found = {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
+        for subtree in hard_budgets(node) if self._context.is_running else ():
+            if subtree in found or node.tasks.containers.tenant_of(subtree) is not None:
+                continue
+            if lack := self._reserves.lack_below(subtree):
+                found[subtree] = self._too_little(lack)
+        return found
+
+    def _without_room(self, task: WorknodeId, lack: Lack) -> Found:
+        subtree = lack.spending.subtree
+        if self._context.node.tasks.containers.tenant_of(subtree) is None:
+            return self._too_little(lack)
+        return self._of_tenant(task, subtree, "too little is left of its tenant's budget for it")
+
+    def _too_little(self, lack: Lack) -> Found:
+        spending = lack.spending
+        why = f"too little is left of the budget of {self._budget_name(spending)}"
+        hint = "ask for it to be raised"
+        if self._context.can_see(spending.subtree):
+            left = max(0, 1 - spending.taken(counts_runs=False))
+            why += f": {100 * left:.0f} %, and a run is expected to need {100 * lack.needed:.0f} %"
+            hint = self._budget_hint(spending)
+        return Found(new_wait("budget", why, hint), id_text(spending.subtree))
+
+    def _budget_name(self, spending: Spending) -> str:
+        is_visible = self._context.can_see(spending.subtree)
+        return short_id(self._replica, spending.subtree) if is_visible else "an item above it"
+
+    def _of_tenant(self, task: WorknodeId, subtree: WorknodeId, why: str) -> Found:
+        # A tenant's budget concerns only that customer, so this wait needs no operator.
+        found = self._own(TENANT_BUDGET, task, why, needs_person=False)
+        found.wait["hint"] = found.wait["hint"].replace("TENANT", short_id(self._replica, subtree))
+        return found
 
     def _over_budget(self, task: WorknodeId, subtree: WorknodeId) -> Found:
         node = self._context.node
         is_exhausted = spending_on(node, subtree)[0].is_exhausted
         if is_exhausted and node.tasks.containers.tenant_of(subtree) is not None:
-            # A tenant's budget concerns only that customer, so this wait needs no operator.
-            why = "its tenant has used up its budget"
-            found = self._own(TENANT_BUDGET, task, why, needs_person=False)
-            found.wait["hint"] = found.wait["hint"].replace(
-                "TENANT", short_id(self._replica, subtree)
-            )
-            return found
+            return self._of_tenant(task, subtree, "its tenant has used up its budget")
         if is_exhausted:
             return self._spent(subtree)
         if whole_limits(self._context.node, task):
@@ -411,6 +451,10 @@ class Waits:
             return new_wait("budget", why, "start this node, or its program", needs_person=False)
         if not self._context.can_see(spending.subtree):
             return new_wait("budget", "a budget above it is used up", "ask for it to be raised")
+        why = warning_of(self._replica, spending) or ""
+        return new_wait("budget", why, self._budget_hint(spending))
+
+    def _budget_hint(self, spending: Spending) -> str:
         short = short_id(self._replica, spending.subtree)
         hint = f"raise it: mesh budget set {short} with --cost, --tokens or --runs"
         if spending.budget.period_s and spending.budget.is_hard:
@@ -420,7 +464,7 @@ class Waits:
         for share in spending.shares if spending.share < 1 else ():
             view = share_view(self._context, spending.budget, share)
             hint = f"{view['name']} has a share: {view['hint']}; or {hint}"
-        return new_wait("budget", warning_of(self._replica, spending) or "", hint)
+        return hint
 
     def _why_untaken(self, task: WorknodeId) -> Untaken | None:
         away = filter(None, map(self._file_away, lineage(self._replica.store, task)))
@@ -533,9 +577,10 @@ class Waits:
         holder = context.node.tasks.current(holder)
         for waiting in (holder, *open_children(context, holder)[:1]):
             over = over_budget(context, waiting)
+            if over is None or not spending_on(context.node, over.on[0])[0].is_exhausted:
+                lack = self._reserves.lasting_lack(waiting)
+                over = lack and lack.obstacle
             if over and not context.node.tasks.current_claim(waiting):
-                if not spending_on(context.node, over.on[0])[0].is_exhausted:
-                    continue
                 short = short_id(self._replica, waiting)
                 why = f"{why}; task {short} {describe_obstacle(self._replica, over)}"
                 return self._own("behind_budget", task, why)

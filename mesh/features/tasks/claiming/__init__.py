@@ -19,6 +19,7 @@ From an offer to a claim:
 Particular rules:
 
 - `hard_budgets` decides whether a task may start below a hard budget, and whether it is costly.
+- `reserves` starts a Python run only if it and the running ones can finish within their budgets.
 - `precedence` lets a costly task wait for cheaper work, and a stopped task for the machine that has
   its conversation.
 - `rates` decides whether a rate has room, and how much of that room one node may take at once.

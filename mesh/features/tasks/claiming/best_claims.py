@@ -65,6 +65,7 @@ from mesh.features.tasks.claiming.ready import (
     offered,
     warn_if_unable_to_validate,
 )
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.features.tasks.claiming.search import Search, Selection
 from mesh.node.first_sync import (
     CatchingUp,
@@ -393,6 +394,8 @@ def _may_begin(context: Context, task: WorknodeId, task_filter: TaskFilter) -> b
     if standing_for(node, task) and absences(node).reserved(node.tasks, task):
         return False
     if task_filter.is_loop and holds_back(node, awaited_hiccup(node), task):
+        return False
+    if task_filter.is_pythons and Reserves(node).lack(task):
         return False
     return limit_error(context, task) is None
 

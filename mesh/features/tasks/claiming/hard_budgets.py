@@ -19,16 +19,17 @@ from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, counted_runs
 from mesh.features.budgets.budgets import BudgetView, show
+from mesh.features.budgets.charges import room_at_ms
 from mesh.features.budgets.family_costs import FamilyCosts
 from mesh.features.budgets.running_totals import Unlogged, unlogged
 from mesh.features.budgets.spending import (
     UNITS,
     WARNING_SHARE,
     Spending,
-    is_hard,
-    spending_on,
+    hard_spending,
 )
 from mesh.features.policy.gates import review_gates
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.features.tasks.steering.instructions import is_handlers
 from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
@@ -48,7 +49,7 @@ from mesh.worknode.resumption.parts import (
     part_of,
     restarted_hlc,
 )
-from mesh.worknode.syntax.text import from_json, id_bytes, to_json
+from mesh.worknode.syntax.text import from_json, id_bytes, iso, to_json
 
 #: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
 #: task's own usage is then counted from that write.
@@ -75,11 +76,6 @@ def is_free(context: Context, task: WorknodeId) -> bool:
     """Whether a task is exempt from limits, as it only runs gates' commands on paid-for work."""
     checked = checked_task(context.node.replica.store, task)
     return checked is not None and not review_gates(context, checked)
-
-
-def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
-    budgets = spending_on(node, task) if is_hard(node.replica.store, task) else ()
-    return [spending for spending in budgets if spending.budget.is_hard]
 
 
 def _unlogged_by(node: Node, task: WorknodeId) -> list[Unlogged]:
@@ -208,12 +204,21 @@ async def show_budgets(context: Context, args: BudgetShowArgs) -> list[BudgetVie
 
 
 def with_waits_for_people(context: Context, views: list[BudgetView]) -> list[BudgetView]:
-    """Clear `resumes_at` in each budget whose tasks all wait for a person, and name one task."""
+    """
+    Correct `resumes_at` in each hard budget by what its tasks wait for.
+
+    They may need more room than the next run frees. If they all wait for a person, name one.
+    """
     node = context.node
     store = node.replica.store
     now_ms = node.now().wall_ms
     for view in views:
-        if not view.get("resumes_at") or (subtree := id_bytes(view["of"]["id"])) is None:
+        if "resumes_at" not in view or (subtree := id_bytes(view["of"]["id"])) is None:
+            continue
+        if not view.get("each_tenant") and (lack := Reserves(node).lack_below(subtree)):
+            room_ms = room_at_ms(node, lack.spending, lack.needed)
+            view["resumes_at"] = None if room_ms is None else iso(room_ms)
+        if not view["resumes_at"]:
             continue
         below = (it for it in node.tasks.open() if is_within(store, it, subtree))
         tasks = [it for it in below if node.tasks.stage(it, now_ms) in _UNFINISHED_WORK]

@@ -27,6 +27,7 @@ from mesh.features.budgets.budget_shares import is_near
 from mesh.features.budgets.running_totals import RunningTotals
 from mesh.features.tasks.claiming.eligibility import REPAIR, over_budget
 from mesh.features.tasks.claiming.hard_budgets import costly_for, is_costly
+from mesh.features.tasks.claiming.reserves import QUIET_MS
 from mesh.features.tasks.steering.instructions import is_persons
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -41,8 +42,6 @@ from mesh.worknode.state.store import Store
 
 #: A reviewer, a lander or the machine with the conversation gets this long to take a task.
 HANDOVER_MS: Final = 60_000
-#: A run that has spent nothing for this long may be waiting for the costly task itself. A guess.
-QUIET_MS: Final = 600_000
 _OFFERED_MAX: Final = 4_096
 
 

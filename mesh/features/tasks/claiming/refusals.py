@@ -98,7 +98,7 @@ class Refusals:
             record.tasks.add(task)
             record.by_reason[reason][task] = None
             record.ancestors.update(ancestors_of(self.store, task))
-            if reason is WaitReason.BUDGET:
+            if reason in {WaitReason.BUDGET, WaitReason.ROOM}:
                 record.ancestors.update(holding_items(self.store, task))
 
 

@@ -6,11 +6,9 @@ import time
 
 import pytest
 
-from mesh.api.sdk.runs import interruption
 from mesh.features.tasks.claiming.hard_budgets import RECENT_MS
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.serving import fill, stages
-from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -48,21 +46,6 @@ def test_the_only_call_of_a_run_is_paid_for_once(m, jobs, is_async):
     m.set_budget(jobs, cost=100)
     m.serve(awaiting if is_async else plain, under=jobs, jobs=4, until_empty=True)
     assert (len(bill), set(stages(m, tasks))) == (12, {"done"})
-
-
-def test_async_code_that_goes_on_after_its_first_call_is_cancelled_without_blame(
-    m, jobs, monkeypatch, caplog
-):
-    async def handler(task):
-        await task.spend(cost=2)
-        await until(lambda: False)
-
-    monkeypatch.setattr(interruption, "CLEAN_UP_S", 0.1)
-    m.set_budget(jobs, cost=1)
-    tasks = fill(m, jobs, 1)
-    m.serve(handler, under=jobs, until_empty=True)
-    assert stages(m, tasks) == ["ready"]
-    assert "still running" not in caplog.text
 
 
 @pytest.mark.full

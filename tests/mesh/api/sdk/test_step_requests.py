@@ -68,10 +68,10 @@ def test_a_run_that_loads_its_steps_after_a_cancellation_repeats_none(m, jobs, m
 
     payments = []
     is_loaded = []
-    note_state = Run.note_state
+    note_state = Run.note_news
     # The loop's own news of the cancellation comes late.
     monkeypatch.setattr(
-        Run, "note_state", lambda run, *news: note_state(run, *news) if is_loaded else None
+        Run, "note_news", lambda run, *news: note_state(run, *news) if is_loaded else None
     )
     monkeypatch.setattr(steps, "continued_line", noting_load)
     task = m.create("Order", under=jobs)
