@@ -40,8 +40,9 @@ from capability.entry import (
     Header,
 )
 from capability.errors import FormError
-from capability.ids import NodeKey
+from capability.ids import NodeKey, root_worknode
 from capability.limits import CHAIN_DEPTH_MAX
+from capability.member_scopes import MemberScopes
 from capability.reserved import Adopt, Cut, Rotate, decode_adopt, decode_cut, decode_rotate
 from capability.verdict import Reason, Verdict
 from crdt.classes import define
@@ -148,12 +149,14 @@ class Links:
         "genesis",
         "root",
         "roots",
+        "scopes",
     )
 
     def __init__(self, mesh_id: bytes) -> None:
         self.genesis: Genesis | None = None
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()
+        self.scopes = MemberScopes(root_worknode(mesh_id))
         self.acts: dict[bytes, AuthorityEntry] = {}
         self._by_audience: dict[NodeKey, list[AuthorityEntry]] = {}
         self._by_leaf: dict[bytes, list[AuthorityEntry]] = {}
@@ -172,6 +175,8 @@ class Links:
         depth_max = self.genesis.limit(LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX)
         self.root = root_authority(mesh_id, depth_max=depth_max)
         self.roots = frozenset(self.genesis.roots)
+        for key in self.genesis.roots:
+            self.scopes.note_root(key)
         return self.genesis
 
     def add(self, entry: Entry) -> tuple[AuthorityEntry, list[AuthorityEntry]]:
@@ -283,6 +288,7 @@ class Links:
                 act.flaw = result
             else:
                 act.confers = result
+                self.scopes.note(result)
                 self._ranks.setdefault(result.audience, set()).add(result.rank)
                 note_above(self._above.setdefault(result.audience, {}), result)
                 if result.akind == JOIN:

@@ -12,14 +12,13 @@ from mesh.core.writes import Create, SetRegister
 from mesh.engine.absences import Absences, Contacts
 from mesh.worknode.backlog.task import BY_REGION, SHARE, SHARE_BY, WHEN_APART
 from mesh.worknode.syntax.text import from_json, id_text
-from mesh.worknode.system.folders import folder_writes
+from mesh.worknode.system.folders import folder_named, folder_writes
 from mesh.worknode.system.node_profile import (
     FOLDER,
     NO_SESSION,
     POSTS,
     WORKERS,
     Post,
-    folder_of,
     profile_id,
 )
 from simulations.checkers.starts import KeptInRegion, PaidOnce
@@ -68,10 +67,10 @@ class SharedSwarm:
     def publish(self, host: Host, *, has_worker: bool) -> None:
         """Give a host a share, or have it give that back."""
         store = host.running.replica.store
-        profile = profile_id(store.root, host.signer.public)
+        profile = profile_id(store, host.signer.public)
         writes = folder_writes(store, FOLDER)
         if not store.exists(profile):
-            writes.append(Create(folder_of(store.root), "agent", nonce=NO_SESSION))
+            writes.append(Create(folder_named(store, FOLDER), "agent", nonce=NO_SESSION))
         workers = from_json({"worker": id_text(store.root)}) if has_worker else None
         if self.is_by_region:
             post = Post("worker", store.root, host.region, None)

@@ -91,8 +91,17 @@ class NotExclusive(Precondition):
 class Denied(LocalError):
     """The caller is not authorized: for example, no grant of this node covers the write."""
 
+    #: Whether the machine's grants are the cause, so that another machine may succeed.
+    is_of_grants: bool = False
+
     code = "denied"
     exit_code = 6
+
+    @classmethod
+    def of_grants(cls, message: str, *, hint: str) -> Denied:
+        error = cls(message, hint=hint)
+        error.is_of_grants = True
+        return error
 
 
 class Unavailable(LocalError):

@@ -32,6 +32,8 @@ def failure(error: MeshError) -> dict[str, Any]:
     }
     if isinstance(error, Unavailable) and error.file is not None:
         described["file"] = error.file
+    if isinstance(error, Denied) and error.is_of_grants:
+        described["is_of_grants"] = True
     return {"schema_version": SCHEMA_VERSION, "error": described}
 
 

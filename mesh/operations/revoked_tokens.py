@@ -3,8 +3,8 @@ The revocations of a node's HTTP tokens, as its profile records them.
 
 A backup has the tokens of its day. The log brings their later revocations back from the peers, so a
 restored node accepts those tokens only once it has caught up. A record is dropped when its token
-would have expired anyway. A node that may not write its profile, such as an observer or a
-confined member, has no records, so a restore ends all its tokens.
+would have expired anyway. An observer has no records, nor had a restricted member before 0.13.0, so
+a restore ends all their tokens.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _record_of(token: Token) -> str:
 
 def _records(node: Node) -> set[str]:
     store = node.replica.store
-    cell = store.cell(profile_id(store.root, node.node_key), (NS_SELF, _REVOKED, SET))
+    cell = store.cell(profile_id(store, node.node_key), (NS_SELF, _REVOKED, SET))
     members = cell.dots.values() if isinstance(cell, DotCell) else ()
     return {member for _, member in members if isinstance(member, str)}
 
@@ -60,7 +60,7 @@ def _may_lack_record(node: Node, token: Token) -> bool:
 
 def revocation_writes(node: Node, token: Token) -> list[Write]:
     """Return the writes that record the revocation of *token* in the profile, which must exist."""
-    profile = profile_id(node.replica.store.root, node.node_key)
+    profile = profile_id(node.replica.store, node.node_key)
     now_ms = node.now().wall_ms
     expired = sorted(it for it in _records(node) if int(it.partition(" ")[2]) <= now_ms)
     return [

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, overload
 
 if TYPE_CHECKING:
-    from mesh.features.access import roles
+    from mesh.worknode.system import roles
     from mesh.features.coding_agents.brief import Brief
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final
 
 from attrs import evolve
 
@@ -22,21 +22,11 @@ from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.syntax.fuzzy_match import as_choice
 from mesh.worknode.syntax.text import iso, parse_duration
 from mesh.worknode.system.node_profile import MemberRef
-from mesh.worknode.system.roles import ROLE_PREFIX, Role, role_of, roles_of
+from mesh.worknode.system.roles import ROLE_PREFIX, Role, RoleView, role_of, roles_of, view_of
 
 #: Default permissions and lifetime of a grant for one item, when no role is named.
 TASK_PERMS: Final = permissions.READ | permissions.WRITE
 TASK_TTL: Final = "1h"
-
-
-class RoleView(TypedDict):
-    """A role as commands display it."""
-
-    name: str
-    help: str
-    allows: list[str]
-    shipped: bool
-    model: str | None
 
 
 class GrantResult(MemberRef):
@@ -50,7 +40,7 @@ class GrantResult(MemberRef):
 
 
 async def roles(context: Context, _: RolesArgs) -> list[RoleView]:
-    return [_role_view(role) for role in roles_of(context.node.replica.store).values()]
+    return [view_of(role) for role in roles_of(context.node.replica.store).values()]
 
 
 async def role(context: Context, args: RoleArgs) -> RoleView:
@@ -82,17 +72,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     if defined != existing:
         write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, defined.to_value())
         await context.submit([write])
-    return _role_view(defined)
-
-
-def _role_view(role: Role) -> RoleView:
-    return {
-        "name": role.name,
-        "help": role.help,
-        "allows": [name.lower() for name in permissions.names(role.perms)],
-        "shipped": role.is_built_in,
-        "model": role.model or None,
-    }
+    return view_of(defined)
 
 
 async def restrict(context: Context, args: RestrictArgs) -> RoleView:
@@ -120,7 +100,7 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
         caveats=((CAVEAT_SESSION, session_id(args["name"])),),
         label=args["name"][:LABEL_CHARACTERS],
     )
-    return _role_view(evolve(requested, perms=requested.perms & available))
+    return view_of(evolve(requested, perms=requested.perms & available))
 
 
 async def grant(context: Context, args: GrantArgs) -> GrantResult:

@@ -31,11 +31,25 @@ def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bo
     return lambda worknode_id: bool(scopes) and births.missing_ancestor(worknode_id, scopes)[0]
 
 
+def granted_within(context: Context, perms: int, item: WorknodeId) -> list[WorknodeId]:
+    """Return *item* if the caller has *perms* on it, or else the subtrees in it where it has."""
+    replica = context.node.replica
+    grants = replica.writer.session_grants.candidates(
+        session_id(context.session), context.node.now()
+    )
+    scopes = {scope for grant in grants if not perms & ~grant.perms for scope in grant.scopes}
+    if replica.store.root in scopes or replica.store.authorization_origins().is_within(
+        item, tuple(scopes)
+    ):
+        return [item]
+    return sorted(scope for scope in scopes if item in replica.store.ancestors(scope))
+
+
 def require_not_revoked(context: Context) -> None:
     """Raise Denied, naming the revocation, if the caller's grant is revoked."""
     replica = context.node.replica
     if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
-        raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
+        raise Denied.of_grants(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
 
 
 def has_anywhere(context: Context, perms: int) -> bool:

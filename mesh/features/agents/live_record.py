@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import WorknodeId
 from mesh.features.agents.claim_views import is_unresponsive
-from mesh.features.agents.registry import agent_of, folder, process_of
+from mesh.features.agents.registry import agent_of, process_of
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.worknode.items.view import WorknodeView, kind_of
 from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.syntax.text import Json, id_text
+from mesh.worknode.system.node_profile import machine_of
 
 
 def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) -> WorknodeView:
@@ -20,10 +21,8 @@ def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) ->
     """
     node = context.node
     replica = context.node.replica
-    origin = replica.store.origins.get(agent)
-    if origin is None or origin.parent != folder(replica):
+    if (author := machine_of(replica.store, agent)) is None:
         return view
-    author = NodeKey(origin.key[:32])
     claimed = [
         task
         for task, claim in node.tasks.claims_of(author).items()

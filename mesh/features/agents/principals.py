@@ -12,7 +12,7 @@ from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.core.errors import Conflict, NotFound, Precondition
-from mesh.features.agents.registry import agent_name, folder, session_name
+from mesh.features.agents.registry import agent_name, session_name
 from mesh.operations.context import Context
 from mesh.replica.authority.revoke import membership_of, session_grants_of
 from mesh.replica.replica import Replica
@@ -20,7 +20,7 @@ from mesh.replica.write.grants import revoked_by
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.syntax.fuzzy_match import searchable
 from mesh.worknode.syntax.text import id_text, iso
-from mesh.worknode.system.node_profile import MemberRef
+from mesh.worknode.system.node_profile import MemberRef, agent_records
 
 #: The shortest prefix that is taken for a key or an id.
 _PREFIX_CHARACTERS_MIN: Final = 4
@@ -176,7 +176,7 @@ def agents_of(context: Context, reference: str) -> list[Target]:
     """Return the agents whose display name, session name or id prefix matches *reference*."""
     replica = context.node.replica
     agents = []
-    for agent in replica.store.siblings(folder(replica)):
+    for agent, author in agent_records(replica.store).items():
         title = agent_name(replica, agent)
         session_label = sessions.label(session_name(replica, agent))
         is_id = len(reference) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(
@@ -187,7 +187,6 @@ def agents_of(context: Context, reference: str) -> list[Target]:
             searchable(name) for name in (title, session_label) if name
         }
         if (is_named or is_id) and origin is not None:
-            author = NodeKey(origin.key[:32])
             nonce = origin.key[32:]
             grants = session_grants_of(replica.entry_store, author, nonce)
             name = title or short_id(replica, agent)

@@ -12,7 +12,7 @@ from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.state.change_feed import ChangeFeed
-from mesh.worknode.system.node_profile import profile_id
+from mesh.worknode.system.node_profile import record_id
 
 
 @define(eq=False)
@@ -42,9 +42,15 @@ class _Publishers:
         }
         self._feed.changed.clear()
         if members is not self._members:
-            self._members, new = members, set(members).difference(self._by_profile.values())
-            self._by_profile.update((profile_id(store.root, key), key) for key in new)
-            changed |= new
+            self._members = members
+            new = {
+                profile: key
+                for key in members
+                for scope in store.scopes.by_holder.get(key, (store.root,))
+                if (profile := record_id(store, scope, key, b"")) not in self._by_profile
+            }
+            self._by_profile |= new
+            changed.update(new.values())
         return changed
 
 

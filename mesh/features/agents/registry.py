@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, worknode_id
+from capability.ids import NodeKey, WorknodeId, session_id
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
@@ -26,14 +26,17 @@ from mesh.storage.local_agents import LocalAgent
 from mesh.worknode.lookup.reading import Readable, read_fields
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
-from mesh.worknode.system.folders import folder_writes
+from mesh.worknode.system.folders import folder_named, folder_writes
 from mesh.worknode.system.node_profile import (
     AGENT_PROCESS,
     AGENT_SESSION,
     FOLDER,
     NO_SESSION,
-    folder_of,
+    agent_id,
+    agent_records,
+    own_scope,
     profile_id,
+    record_id,
 )
 
 _REGION: Final = "region"
@@ -44,11 +47,6 @@ _CROSS_REGION_PREFIX: Final = "helped "
 _CREDIT_PREFIX: Final = "_credited "
 
 
-def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the folder that contains all agent records, even if not yet created."""
-    return folder_of(replica.store.root)
-
-
 def agent_of(replica: Readable, author: NodeKey, session: bytes) -> WorknodeId:
     """
     Return the id of the record of the agent identified by a node's key and a session id.
@@ -56,7 +54,13 @@ def agent_of(replica: Readable, author: NodeKey, session: bytes) -> WorknodeId:
     *session* is the 16-byte hash of the agent's session name, or empty for the node's default
     agent. The id is computed, so the record need not exist.
     """
-    return worknode_id(folder(replica), CLASS_OWN, own_key(author, session or NO_SESSION))
+    return agent_id(replica.store, author, session)
+
+
+def own_agent(replica: Readable, session: str) -> WorknodeId:
+    """Return the id of the record that `agent_writes` writes."""
+    scope = own_scope(replica.store, replica.author)
+    return record_id(replica.store, scope, replica.author, session_id(session))
 
 
 def agent_writes(
@@ -69,8 +73,8 @@ def agent_writes(
     to date.
     """
     session_key = session_id(session)
-    agent = agent_of(replica, replica.author, session_key)
-    parent = folder(replica)
+    scope = own_scope(replica.store, replica.author)
+    agent = record_id(replica.store, scope, replica.author, session_key)
     existing = read_fields(replica, agent) if replica.store.exists(agent) else None
     updates: list[Write] = []
     if sessions.has_program_id(session) and not _is_alive(process):
@@ -90,8 +94,10 @@ def agent_writes(
         return [*updates, SetRegister(agent, *STATUS, None)] if has_reconnected else updates
     title = sessions.label(session) or node_name
     return [
-        *folder_writes(replica.store, FOLDER),
-        Create(parent, "agent", nonce=session_key or NO_SESSION),
+        *folder_writes(replica.store, FOLDER, scope),
+        Create(
+            folder_named(replica.store, FOLDER, scope), "agent", nonce=session_key or NO_SESSION
+        ),
         SetRegister(agent, NS_PLAIN, "title", f"{title} at {node_name}" if session else title),
         SetRegister(agent, NS_SELF, AGENT_SESSION, session),
         *updates,
@@ -101,7 +107,7 @@ def agent_writes(
 def loop_writes(replica: Replica, session: str) -> list[Write]:
     """Return the write that marks a local agent as one with a work loop, if it has a record."""
     key = session_id(session)
-    agent = agent_of(replica, replica.author, key)
+    agent = own_agent(replica, session)
     is_due = replica.store.exists(agent) and not has_loop(replica, replica.author, key)
     return [SetRegister(agent, NS_SELF, _LOOP, True)] if is_due else []
 
@@ -119,7 +125,7 @@ def profile_updates(replica: Replica, values: Mapping[str, Json], *, node_name: 
     """Like `profile_writes`, for any number of fields."""
     if not values:
         return []
-    profile = profile_id(replica.store.root, replica.author)
+    profile = profile_id(replica.store, replica.author)
     creation = agent_writes(replica, "", "", node_name=node_name, region="")
     fields = (SetRegister(profile, NS_SELF, name, from_json(it)) for name, it in values.items())
     return [*creation, *fields]
@@ -127,9 +133,7 @@ def profile_updates(replica: Replica, values: Mapping[str, Json], *, node_name: 
 
 def profile_field(replica: Readable, author: NodeKey, name: str) -> Json:
     """Return a field that a node has set in its profile."""
-    return to_json(
-        read_fields(replica, profile_id(replica.store.root, author)).register(NS_SELF, name)
-    )
+    return to_json(read_fields(replica, profile_id(replica.store, author)).register(NS_SELF, name))
 
 
 def _is_alive(process: str) -> bool:
@@ -148,7 +152,7 @@ def cross_region_writes(
     """
     if not helper or region in {"", helper}:
         return []
-    agent = agent_of(replica, replica.author, session_id(session))
+    agent = own_agent(replica, session)
     name = _CROSS_REGION_PREFIX + region if is_own else f"{_CREDIT_PREFIX}{helper}\t{region}"
     return [Increment(agent, NS_SELF, name, 1)] if len(name.encode()) <= NAME_BYTES_MAX else []
 
@@ -166,7 +170,7 @@ def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
     The result is keyed by the agents' region, and then by the tasks'. Cost: O(agents).
     """
     counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for agent in replica.store.tree.family(folder(replica)):
+    for agent in agent_records(replica.store):
         reader = read_fields(replica, agent)
         region = reader.register(NS_SELF, _REGION)
         for ns, name, _ in reader.cell_keys():

@@ -72,7 +72,7 @@ class BudgetShares:
     #: The subtrees of each lasting member's workers, and the length of the log when it was read.
     _workers: dict[NodeKey, set[WorknodeId]] = field(factory=dict)
     _read_at: tuple[bytes, int] | None = None
-    #: A member that is limited to a subtree has no profile, so nobody sets anything aside for it.
+    #: Whether this member may not write a profile, so that nobody sets anything aside for it.
     is_unpublished: bool = False
 
     @classmethod

@@ -51,10 +51,10 @@ from mesh.operations.version import VERSION
 from mesh.replica.authority.reusable import Reusable, Terms
 from mesh.replica.transient import current_members, ephemeral_label, forget_write, lasting_members
 from mesh.storage.worker_registry import registrations
-from mesh.worknode.lookup.names import WorknodeRef, reference
+from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
 from mesh.worknode.syntax.fuzzy_match import searchable
 from mesh.worknode.syntax.text import iso, parse_duration
-from mesh.worknode.system.node_profile import MemberRef
+from mesh.worknode.system.node_profile import MemberRef, is_restricted, own_scope
 from mesh.worknode.system.roles import role_of
 
 #: How often `sync --wait` checks whether the digests agree.
@@ -306,6 +306,9 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     node = context.node
     replica = node.replica
     under = context.subtree(args["under"])
+    if args["under"] is None and is_restricted(replica.store, node.node_key):
+        under = own_scope(replica.store, node.node_key)
+        context.warn(f"the ticket is for this node's own subtree, {path_of(replica, under)}")
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
         raise UsageError(

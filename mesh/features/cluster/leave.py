@@ -60,7 +60,7 @@ async def rename(context: Context, args: RenameArgs) -> RenameResult:
 
 async def _set_profile_field(node: Node, field: str, value: Value, *, title: str = "") -> None:
     """Set a field of this node's profile, creating the profile if needed."""
-    profile = profile_id(node.replica.store.root, node.node_key)
+    profile = profile_id(node.replica.store, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
     if title and not writes:
         writes.append(SetRegister(profile, NS_PLAIN, "title", title))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-from typing import Final
 
-from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, session_id, worknode_id
+from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import UsageError
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
-from mesh.features.agents.registry import agent_of, agent_writes
+from mesh.features.agents.record_scopes import scope_for
+from mesh.features.agents.registry import agent_writes, own_agent
 from mesh.features.events.membranes import check_inbound
 from mesh.operations.args import AgentRegisterArgs, EmitArgs
 from mesh.operations.context import Context
@@ -18,10 +18,7 @@ from mesh.worknode.items.compose import checked_title
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import WorknodeSummary
 from mesh.worknode.syntax.text import node_value
-from mesh.worknode.system.folders import folder_named, folder_writes
-
-#: The creation key of the folder of emitted events under the root.
-FOLDER: Final = "events"
+from mesh.worknode.system.folders import EVENTS, folder_named, folder_writes
 
 
 async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary:
@@ -33,7 +30,7 @@ async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary
     node = context.node
     session = context.session
     replica = node.replica
-    agent = agent_of(replica, replica.author, session_id(session))
+    agent = own_agent(replica, session)
     region = node.beats.region
     writes = agent_writes(replica, session, "", node_name=node.name, region=region)
     for name in ("role", "model"):
@@ -62,13 +59,14 @@ async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
             f"the event's data is not JSON: {error}",
             hint='pass a JSON value, such as {"passed": 12}',
         ) from None
-    folder = folder_named(replica.store, FOLDER)
+    scope = scope_for(context, about)
+    folder = folder_named(replica.store, EVENTS, scope)
     if about is not None:
         check_inbound(context, about, args["type"], data)
     nonce = os.urandom(NONCE_BYTES)
     event = worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce))
     writes: list[Write] = [
-        *folder_writes(replica.store, FOLDER),
+        *folder_writes(replica.store, EVENTS, scope),
         Create(folder, "report", nonce=nonce),
         SetRegister(event, NS_PLAIN, "title", checked_title(args["type"])),
         SetRegister(event, NS_PLAIN, "body", args["data"] or "null"),

@@ -31,7 +31,7 @@ from mesh.worknode.items.view import kind_of
 from mesh.worknode.lookup.names import ancestors_of, short_id, title_of
 from mesh.worknode.lookup.reading import Readable, read_fields
 from mesh.worknode.syntax.text import Json, from_json, id_text, node_of, to_json
-from mesh.worknode.system.folders import folder_named
+from mesh.worknode.system.folders import EVENTS, is_created_in, scope_of_folder
 
 #: The register that stores a membrane, in the namespace that requires PLAN.
 FIELD: Final = "_membrane"
@@ -183,16 +183,18 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
 
     Returns None if *worknode_id* is not such an event.
     """
-    if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
+    store = replica.store
+    if (scope := scope_of_folder(store, store.parent(worknode_id), EVENTS)) is None:
         return None
     reader = read_fields(replica, worknode_id)
     about = filter(None, map(node_of, reader.members(NS_PLAIN, "related", SET)))
+    about = filter(lambda item: is_created_in(store, item, scope), about)
     body = reader.register(NS_PLAIN, "body")
     try:
         data = json.loads(body) if isinstance(body, str) else None
     except ValueError, RecursionError:
         data = None
-    return next(about, replica.store.root), title_of(replica, worknode_id, reader), data
+    return next(about, scope), title_of(replica, worknode_id, reader), data
 
 
 # -- inward ---------------------------------------------------------------------------------------

@@ -38,6 +38,7 @@ from mesh.worknode.syntax.error_fingerprint import SAME, fingerprint_of, headlin
 from mesh.worknode.syntax.fuzzy_match import searchable
 from mesh.worknode.syntax.text import Json, id_text
 from mesh.worknode.system.folders import folder_named, folder_writes
+from mesh.worknode.system.node_profile import own_scope
 
 #: The creation key of the memory folder under the root.
 FOLDER: Final = "memory"
@@ -149,10 +150,11 @@ async def _store_record(
     try:
         await context.submit([*folder_writes(replica.store, FOLDER), *writes])
     except Denied:
-        if not held:
+        scope = own_scope(replica.store, replica.author)
+        if not held and scope == replica.store.root:
             raise
         # A caller whose grant covers only one project stores the record there.
-        node, writes = compose(held[0])
+        node, writes = compose(held[0] if held else scope)
         await context.submit(writes)
     return node
 

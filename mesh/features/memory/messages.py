@@ -12,15 +12,16 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
-from capability.ops import NS_PLAIN, NS_WORK
+from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.cells import REGISTER, SET, RegisterCell
-from mesh.core.errors import Conflict, NotFound
-from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.core.errors import Conflict, Denied, NotFound
+from mesh.core.writes import AddToSet, Create, RemoveFromSet, SetRegister, Write
 from mesh.engine.hello import is_member
 from mesh.features.agents.assignment import names_of
 from mesh.features.agents.authority import is_person
 from mesh.features.agents.claim_views import Caller, is_unresponsive
-from mesh.features.agents.registry import agent_of, folder
+from mesh.features.agents.record_scopes import scope_for
+from mesh.features.agents.registry import agent_of, agent_writes
 from mesh.features.memory.alerts import is_open_escalation
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by, title_from
 from mesh.features.memory.index import knowledge_index, memory_index
@@ -33,11 +34,22 @@ from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.gates import checked_task
 from mesh.worknode.lookup.names import ancestors_of, title_of
 from mesh.worknode.lookup.reading import read_fields
-from mesh.worknode.resumption.task_messages import FOLDER, RECIPIENTS, task_messages
+from mesh.worknode.resumption.task_messages import (
+    FOLDER,
+    READ_BY,
+    READ_MARKS,
+    RECIPIENTS,
+    has_messages,
+    read_mark,
+    read_marks,
+    readers_of,
+    task_messages,
+)
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.fuzzy_match import searchable
-from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
+from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
 from mesh.worknode.system.folders import folder_named, folder_writes
+from mesh.worknode.system.node_profile import agent_records, machine_of, own_scope, profile_id
 
 #: Only this many of the newest messages are checked for being unread.
 RECENT_MAX: Final = 200
@@ -46,7 +58,6 @@ EVERYBODY: Final = "all"
 #: The address of questions. Agents are not interrupted by them, but `inbox` lists them to anyone.
 PEOPLE: Final = "people"
 SENDER: Final = "sender"
-READ_BY: Final = "read_by"
 #: Of a message to a task: how it bears on its instructions
 #: (`mesh.features.tasks.steering.instructions`).
 CORRECTION: Final = "_correction"
@@ -87,11 +98,12 @@ async def send(
     replica = context.node.replica
     caller = Caller.of(context)
     sender = id_text(agent_of(replica, caller.author, caller.session))
-    folder_id = folder_named(replica.store, FOLDER)
+    scope = _scope_for(context, address)
+    folder_id = folder_named(replica.store, FOLDER, scope)
     nonce = os.urandom(NONCE_BYTES)
     message = worknode_id(folder_id, CLASS_OWN, own_key(replica.author, nonce))
     writes: list[Write] = [
-        *folder_writes(replica.store, FOLDER),
+        *folder_writes(replica.store, FOLDER, scope),
         Create(folder_id, "message", nonce=nonce),
         SetRegister(message, NS_PLAIN, "title", title_from(text)),
         SetRegister(message, NS_PLAIN, "body", text),
@@ -104,6 +116,25 @@ async def send(
         writes.append(SetRegister(message, NS_PLAIN, CORRECTION, from_json(correction)))
     await context.submit(writes)
     return message_view(context, message)
+
+
+def _scope_for(context: Context, address: str) -> WorknodeId:
+    """Return the subtree in which both the sender and the recipient work, if there is one."""
+    store = context.node.replica.store
+    item = id_bytes(address)
+    machine = _machine_at(context.node.replica, address) or (item and machine_of(store, item))
+    if not machine:
+        return scope_for(context, item if item and store.exists(item) else None)
+    try:
+        return scope_for(context, own_scope(store, machine))
+    except Denied:
+        # A restricted member may answer anyone, from its own subtree.
+        return scope_for(context, None)
+
+
+def _machine_at(replica: Replica, address: str) -> NodeKey | None:
+    is_key = len(address) == 2 * len(replica.author) and not address.startswith(PERSON)
+    return NodeKey(bytes.fromhex(address)) if is_key else None
 
 
 async def address_of(context: Context, text: str) -> tuple[str, str]:
@@ -172,11 +203,9 @@ def _living(context: Context, text: str, namesakes: list[_Recipient]) -> _Recipi
 
 def _agents(context: Context) -> Iterator[_Recipient]:
     replica = context.node.replica
-    for agent in replica.store.siblings(folder(replica)):
-        if (origin := replica.store.origins.get(agent)) is not None:
-            has_left = read_fields(replica, agent).register(*STATUS) == "disconnected"
-            machine = NodeKey(origin.key[: len(replica.author)])
-            yield _Recipient(id_text(agent), title_of(replica, agent), machine, has_left)
+    for agent, machine in agent_records(replica.store).items():
+        has_left = read_fields(replica, agent).register(*STATUS) == "disconnected"
+        yield _Recipient(id_text(agent), title_of(replica, agent), machine, has_left)
 
 
 async def _senders(context: Context) -> list[_Recipient]:
@@ -211,12 +240,26 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     await context.node.settled()
     views = [message_view(context, message) for message in messages]
     if messages and not args["keep"]:
-        writes: list[Write] = []
-        for message in messages:
-            writes.append(AddToSet(message, NS_PLAIN, READ_BY, own_name))
-            writes.append(SetRegister(message, NS_WORK, "status", "read"))
-        await context.submit(writes)
+        await _mark_as_read(context, messages, own_name)
     return views
+
+
+async def _mark_as_read(context: Context, messages: list[WorknodeId], reader: str) -> None:
+    node = context.node
+    writes: list[Write] = []
+    for message in messages:
+        writes.append(AddToSet(message, NS_PLAIN, READ_BY, reader))
+        writes.append(SetRegister(message, NS_WORK, "status", "read"))
+    try:
+        await context.submit(writes)
+    except Denied:
+        store = node.replica.store
+        profile = profile_id(store, node.node_key)
+        pruned = [read_mark(*it) for it in read_marks(store, profile) if not store.exists(it[0])]
+        writes = agent_writes(node.replica, "", "", node_name=node.name, region="")
+        writes += (RemoveFromSet(profile, NS_SELF, READ_MARKS, it) for it in pruned[:RECENT_MAX])
+        writes += (AddToSet(profile, NS_SELF, READ_MARKS, read_mark(it, reader)) for it in messages)
+        await node.submit(writes)
 
 
 async def unread(context: Context, *, with_questions: bool = False) -> list[WorknodeId]:
@@ -239,7 +282,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
         is_mine = message in inherited or not addresses.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
-        is_read = own_name in reader.members(NS_PLAIN, READ_BY, SET)
+        is_read = own_name in readers_of(replica.store, message)
         if is_mine and not is_read and reader.register(NS_PLAIN, SENDER) != own_name:
             messages.append(message)
     return messages
@@ -247,7 +290,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
 
 async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
     """Return the messages to a task's holders, read or not; of triggers, only the recent ones."""
-    if not context.node.replica.store.exists(folder_named(context.node.replica.store, FOLDER)):
+    if not has_messages(context.node.replica.store):
         return []
     memory = await knowledge_index(context.node)
     replica = context.node.replica
@@ -286,7 +329,7 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
         "to": [_name(context, message, address) for address in fields.get(RECIPIENTS) or ()],
         "text": fields.get("body") or view["title"],
         "at": view["created"]["at"],
-        "read_by": fields.get(READ_BY) or [],
+        "read_by": readers_of(context.node.replica.store, message),
     }
 
 
@@ -295,8 +338,8 @@ def _name(context: Context, message: WorknodeId, address: str) -> str:
     replica = context.node.replica
     if address in {EVERYBODY, PEOPLE} or address.startswith(PERSON):
         return address
-    if len(address) == 2 * len(replica.author):
-        return context.labels()(NodeKey(bytes.fromhex(address))) or address[:8]
+    if machine := _machine_at(replica, address):
+        return context.labels()(machine) or address[:8]
     try:
         node = resolve(replica, address)
     except NotFound:

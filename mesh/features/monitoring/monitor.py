@@ -44,6 +44,7 @@ from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.node.stalls import Stalls
+from mesh.worknode.system.node_profile import is_restricted
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
 ATTEMPTS_MAX: Final = 4
@@ -184,6 +185,8 @@ class Monitor:
     async def _record(self, alert: Alert) -> None:
         """Store or resolve a peer-down alert in the replicated data, so peers do not repeat it."""
         replica = self.node.replica
+        if is_restricted(replica.store, replica.author):
+            return
         records = (
             resolve_writes(replica, alert.problem.subject)
             if alert.is_over

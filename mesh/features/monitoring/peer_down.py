@@ -34,6 +34,7 @@ from mesh.replica.transient import forgotten, is_ephemeral, lasting_members, per
 from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes
+from mesh.worknode.system.node_profile import is_restricted
 
 #: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0
@@ -142,6 +143,8 @@ def is_reporter(node: Node, problem: Problem) -> bool:
     heard = {key: node.beats.last_heard_s(key, now) for key in members}
     live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
     live.sort(key=lambda key: (not has_any_channel(node, key), digest(_ORDER, about + key)))
+    # A restricted member cannot store the alert, so the others would raise it again.
+    live.sort(key=lambda key: is_restricted(replica.store, key))
     return silent_s >= DOWN_S + live.index(node.node_key) * RANK_DELAY_S
 
 
@@ -195,7 +198,7 @@ def _alerts(replica: Replica, about: str) -> Iterator[WorknodeId]:
 
 def resolve_writes(replica: Replica, about: str) -> list[Write]:
     """Return the writes that resolve the alerts about a node that is back or permanently gone."""
-    alerts = _alerts(replica, about)
+    alerts = () if is_restricted(replica.store, replica.author) else _alerts(replica, about)
     open_ = (
         alert
         for alert in alerts
@@ -220,6 +223,8 @@ def stale_alert_writes(node: Node) -> list[Write]:
     raised it, since its reporter may be gone.
     """
     replica = node.replica
+    if is_restricted(replica.store, node.node_key):
+        return []
     now = node.now()
     views = node.known_peers()
     lasting = lasting_members(replica.entry_store)

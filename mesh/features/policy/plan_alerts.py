@@ -19,7 +19,7 @@ from mesh.worknode.lookup.names import is_archived
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.text import id_bytes, to_json
-from mesh.worknode.system.folders import ALERTS, folder_named
+from mesh.worknode.system.folders import ALERTS, items_in
 
 #: In these stages a task has no change that breaks its plan.
 _PAST: frozenset[Stage] = frozenset({Stage.REVIEW, Stage.LANDING, Stage.DONE, Stage.CANCELLED})
@@ -37,7 +37,7 @@ async def end_plan_alerts(node: Node) -> None:
     store = node.replica.store
     settled = node.services.get(_Settled).alerts
     may_write = None
-    for alert in sorted(set(store.tree.family(folder_named(store, ALERTS))) - settled):
+    for alert in sorted(set(items_in(store, ALERTS)) - settled):
         fields = read_fields(node.replica, alert)
         about = str(fields.register(NS_SELF, "about"))
         plan = id_bytes(about.removeprefix(ABOUT)) if about.startswith(ABOUT) else None

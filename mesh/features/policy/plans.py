@@ -21,6 +21,7 @@ from capability.ids import (
     own_key,
     worknode_id,
 )
+from capability.member_scopes import RECORDING
 from capability.ops import NS_PLAIN, NS_PLAN, NS_SELF, NS_WORK
 from capability.permissions import PLAN
 from crdt.cells import SET
@@ -29,7 +30,9 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotFound, PlanViolation, UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.assignment import names_of
+from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.record_scopes import scope_for
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.features.policy.file_scopes import (
     in_repository,
@@ -49,7 +52,7 @@ from mesh.worknode.lookup.unfinished import unfinished_below
 from mesh.worknode.state.record import CLAIMABLE, CLOSED
 from mesh.worknode.syntax.fuzzy_match import searchable
 from mesh.worknode.syntax.text import Json, from_json, id_text, to_json
-from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes
+from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes, items_in
 
 KEY: Final = b"plan"
 #: The prefix of an alert's `about` field when the alert is a plan violation.
@@ -331,14 +334,17 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str, detail
     """
     replica = context.node.replica
     agent = caller_name(context)
-    folder = folder_named(replica.store, ALERTS)
+    # The plan may lie above a restricted member's subtree.
+    is_within = permission_filter(context, RECORDING)(plan.id)
+    scope = scope_for(context, plan.id if is_within else None)
+    folder = folder_named(replica.store, ALERTS, scope)
     cause = b"\0".join([plan.id, plan.phase.encode(), agent.encode(), path.encode()])
     nonce = digest(_NONCE, cause, NONCE_BYTES)
     alert = worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce))
     if replica.store.exists(alert):
         return
     writes: list[Write] = [
-        *folder_writes(replica.store, ALERTS),
+        *folder_writes(replica.store, ALERTS, scope),
         Create(folder, "alert", nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", f"{agent}: {why}"[:500]),
         SetRegister(alert, NS_SELF, "about", ABOUT + id_text(plan.id)),
@@ -348,7 +354,7 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str, detail
     try:
         await context.node.submit(writes)
     except MeshError as error:
-        # A member limited to one subtree cannot raise the alert; the change is still refused.
+        # The change is refused even if the node may not write.
         context.node.log(Log("warning", "plan.not_told", (("error", error.message),)))
 
 
@@ -365,9 +371,8 @@ def may_plan(context: Context) -> bool:
 def open_violations(context: Context, count: int) -> list[str]:
     """Return the titles of the latest open alerts about edits outside a task's allowed files."""
     replica = context.node.replica
-    folder = folder_named(replica.store, ALERTS)
     titles = []
-    for alert in reversed(replica.store.siblings(folder)):
+    for alert in reversed(items_in(replica.store, ALERTS)):
         reader = read_fields(replica, alert)
         about = reader.register(NS_SELF, "about")
         if isinstance(about, str) and about.startswith(ABOUT):

@@ -24,7 +24,8 @@ from mesh.triggers.effects import PROCESSES
 from mesh.worknode.lookup.names import is_archived
 from mesh.worknode.lookup.reading import Readable, read_fields
 from mesh.worknode.syntax.text import instant_value
-from mesh.worknode.system.folders import folder_named, folder_writes
+from mesh.worknode.system.folders import folder_named, folder_writes, items_in
+from mesh.worknode.system.node_profile import own_scope
 
 KIND: Final = "process"
 #: The fields besides the title, as `values` returns them.
@@ -54,9 +55,9 @@ class ProcessRecord:
         return self.fields["status"] in ACTIVE
 
 
-def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the item that groups all process records, even if not yet created."""
-    return folder_named(replica.store, PROCESSES)
+def folder(replica: Readable, author: NodeKey) -> WorknodeId:
+    """Return the id of the folder with a node's process records, even if not yet created."""
+    return folder_named(replica.store, PROCESSES, own_scope(replica.store, author))
 
 
 def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
@@ -66,7 +67,7 @@ def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
     The process is the one called *name* on the node whose public key is *author*.
     """
     key = own_key(author, session_id(name))
-    return worknode_id(folder(replica), CLASS_OWN, key)
+    return worknode_id(folder(replica, author), CLASS_OWN, key)
 
 
 def values(spec: ProcessSpec, state: State) -> dict[str, Value]:
@@ -89,8 +90,8 @@ def values(spec: ProcessSpec, state: State) -> dict[str, Value]:
 def writes(replica: Replica, spec: ProcessSpec, state: State) -> list[Write]:
     """Return the writes, if any, that update a supervised process's replicated record."""
     node = worknode_of(replica, spec.name, replica.author)
-    parent = folder(replica)
-    creation = folder_writes(replica.store, PROCESSES)
+    parent = folder(replica, replica.author)
+    creation = folder_writes(replica.store, PROCESSES, own_scope(replica.store, replica.author))
     if not replica.store.exists(node):
         creation += [
             Create(parent, KIND, nonce=session_id(spec.name)),
@@ -107,7 +108,7 @@ def writes(replica: Replica, spec: ProcessSpec, state: State) -> list[Write]:
 def process_records(node: Node) -> Iterator[ProcessRecord]:
     """Yield the process records of all nodes. Cost: O(all processes ever recorded)."""
     replica = node.replica
-    for record_id in replica.store.tree.family(folder(replica)):
+    for record_id in items_in(replica.store, PROCESSES):
         origin = replica.store.origins.get(record_id)
         if origin is None or is_archived(replica.store, record_id):
             continue

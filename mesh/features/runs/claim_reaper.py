@@ -20,6 +20,7 @@ import trio
 import trio.lowlevel
 
 from capability.ids import TRASH, NodeKey, WorknodeId
+from capability.permissions import ARCHIVE
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
@@ -27,8 +28,10 @@ from mesh.core.errors import Conflict, Denied, MeshError, Precondition, StorageE
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister
 from mesh.features.agents.agent_sessions import prune_sessions
+from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.agents.registry import agent_of, folder, has_loop, local_agent, process_of
+from mesh.features.agents.record_scopes import move_profile
+from mesh.features.agents.registry import agent_of, has_loop, local_agent, process_of
 from mesh.features.files.retention import is_present
 from mesh.features.runs import outliving_runs, takers
 from mesh.features.runs.own_claims import ClaimWatch
@@ -58,7 +61,7 @@ from mesh.worknode.items.resolve import resolve
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.syntax.text import id_text
-from mesh.worknode.system.node_profile import has_left
+from mesh.worknode.system.node_profile import agent_records, has_left
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 REAP_S: Final = 1.0
@@ -126,6 +129,7 @@ async def _reap(node: Node) -> None:
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
     await takers.announce_changes(node)
+    await move_profile(node)
 
 
 def _log_not_released(node: Node, error: Exception) -> None:
@@ -145,14 +149,13 @@ async def archive_ended_agents(node: Node) -> None:
     Every runner, and every shell that claims a task, gets such a record, so a month leaves
     thousands. Task results still show the archived agents' names.
     """
-    agents = list(node.replica.store.siblings(folder(node.replica)))
+    may_archive = permission_filter(Context(node, is_running=True), ARCHIVE)
+    agents = list(filter(may_archive, agent_records(node.replica.store)))
     slices = TimeSlices(node)
-    with suppress(Denied):  # Not every member may archive.
-        for at in range(0, len(agents), TIDY_MAX):
-            ended = [agent for agent in agents[at : at + TIDY_MAX] if _has_ended(node, agent)]
-            if ended:
-                await node.submit([Move(agent, TRASH) for agent in ended])
-            await slices.next()
+    for at in range(0, len(agents), TIDY_MAX):
+        if ended := [agent for agent in agents[at : at + TIDY_MAX] if _has_ended(node, agent)]:
+            await node.submit([Move(agent, TRASH) for agent in ended])
+        await slices.next()
 
 
 def _has_ended(node: Node, agent: WorknodeId) -> bool:

@@ -121,7 +121,7 @@ async def _publish_reasons(node: Node, field: str) -> None:
     published = profile_field(replica, node.node_key, field) or {}
     if own == published:
         return
-    profile = read_fields(replica, profile_id(replica.store.root, node.node_key))
+    profile = read_fields(replica, profile_id(replica.store, node.node_key))
     is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, field)) < REWORD_MS
     if not (is_recent and isinstance(published, dict) and _ends(own) == _ends(published)):
         await node.submit(profile_writes(replica, field, own or None, node_name=node.name))

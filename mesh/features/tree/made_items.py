@@ -81,5 +81,4 @@ async def note_submitted(
     is_afresh = fresh_start_hlc(replica.store, task) != 0
     era = continued_line(replica, task, ()).era_of_children if is_afresh else FIRST_ERA
     if writes := submission_writes(replica.store.worknodes[task], task, items, era, making):
-        with suppress(Denied):
-            await context.submit(writes)
+        await context.submit(writes)

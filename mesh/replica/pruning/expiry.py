@@ -6,8 +6,7 @@ from collections.abc import Set as AbstractSet
 from enum import StrEnum
 from typing import Final
 
-from capability.ids import CLASS_OWN, TRASH, NodeKey, WorknodeId
-from capability.keys import PUBLIC_BYTES
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF
 from crdt.cells import SET
 from crdt.classes import frozen
@@ -27,13 +26,13 @@ from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.outputs import files
 from mesh.worknode.resumption.pruned import needs_review
-from mesh.worknode.resumption.task_messages import RECIPIENTS
+from mesh.worknode.resumption.task_messages import RECIPIENTS, readers_of
 from mesh.worknode.state.record import CLAIMABLE, STUB
 from mesh.worknode.state.store import STATUS, Store
 from mesh.worknode.state.task_state import ENDED
 from mesh.worknode.syntax.text import id_bytes
-from mesh.worknode.system.folders import folder_named
-from mesh.worknode.system.node_profile import folder_of, has_left, profile_id
+from mesh.worknode.system.folders import EVENTS, scope_of_folder
+from mesh.worknode.system.node_profile import has_left, is_restricted, machine_of, profile_id
 
 DISCONNECTED: Final = "disconnected"
 #: Kinds that are part of the task above them.
@@ -122,8 +121,10 @@ class Expiry:
         ledger = self.replica.entry_store.ledger
         if has_expired(ledger, self.choice, machine):
             return True
-        if agent == profile_id(store.root, machine):
-            return False
+        if agent == profile_id(store, machine):
+            # A former member's profile must not keep the project that it was invited for.
+            is_stranded = TRASH in above and is_restricted(store, machine)
+            return is_stranded and not ledger.is_member(machine)
         if TRASH in above or has_left(store, machine) or not ledger.is_member(machine):
             return True
         fields = read_fields(self.replica, agent)
@@ -148,10 +149,10 @@ class Expiry:
             is_to_tasks = bool(addresses) and all(it and is_task(store, it) for it in addresses)
             # Such a message stays as long as its task or its alert.
             is_part = is_to_tasks or kind_of(store, above[0]) == "alert"
-            return is_part or fields.register(*STATUS) == "read"
+            return is_part or fields.register(*STATUS) == "read" or bool(readers_of(store, item))
         if kind == "process":
             return is_firing(self.replica, item) and fields.register(NS_SELF, "status") == "stopped"
-        return kind == "report" and above[0] == folder_named(store, "events")
+        return kind == "report" and scope_of_folder(store, above[0], EVENTS) is not None
 
 
 def _task_stays(store: Store, task: WorknodeId) -> Stays | None:
@@ -172,13 +173,6 @@ def _task_stays(store: Store, task: WorknodeId) -> Stays | None:
     # After a race, members judge by the replayed status until the reconciler has repaired it.
     replayed = status_of(store.worknodes[task], store.task_state(task))
     return None if replayed in ENDED else Stays.OPEN
-
-
-def machine_of(store: Store, item: WorknodeId) -> NodeKey | None:
-    """Return the node whose agent or profile *item* is; None for any other item."""
-    origin = store.origins[item]
-    is_record = origin.parent == folder_of(store.root) and origin.key_class == CLASS_OWN
-    return NodeKey(origin.key[:PUBLIC_BYTES]) if is_record else None
 
 
 def is_firing(replica: Replica, process: WorknodeId) -> bool:

@@ -16,7 +16,7 @@ from attrs import evolve
 from capability.ids import CLASS_SHARED, NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.replica.pruning.choice import Choice, Floors, keep, prunable
-from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
+from mesh.replica.pruning.expiry import Expiry, Stays, is_firing
 from mesh.replica.pruning.ties import Ties
 from mesh.replica.replica import Replica
 from mesh.worknode.backlog.task import row_of
@@ -31,7 +31,7 @@ from mesh.worknode.outputs import files
 from mesh.worknode.state.record import CLAIMABLE, CONTAINERS
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import to_json
-from mesh.worknode.system.node_profile import folder_of
+from mesh.worknode.system.node_profile import agent_records
 
 #: Kinds that a key may create again, since that repeats no work.
 _RENEWABLE: Final = frozenset(
@@ -128,7 +128,7 @@ def select(
     held_back = yield from found.keep_failed(gone)
     staying[Stays.NEEDED] += sum(found.kinds[it] in CLAIMABLE for it in found.kinds.keys() - gone)
     # Other items' old values are read from the log: by merges of texts, landers and `mesh history`.
-    records = {it for it in store.tree.family(folder_of(store.root)) if machine_of(store, it)}
+    records = set(agent_records(store))
     records |= found.restart_markers
     choice = evolve(choice, items=gone, keys=found.keyed & gone, thinned=records - gone)
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))

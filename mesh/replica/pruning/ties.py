@@ -8,7 +8,7 @@ from collections.abc import Hashable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from capability.ids import CLASS_OWN, CLASS_SHARED, WorknodeId, own_key, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId
 from capability.limits import KEY_BYTES_MAX
 from capability.ops import NS_PLAIN
 from crdt.cells import SET, RegisterCell
@@ -25,7 +25,7 @@ from mesh.worknode.state.store import STATUS
 from mesh.worknode.swarms.batches import batch_of
 from mesh.worknode.swarms.inputs import INPUT
 from mesh.worknode.syntax.text import id_bytes, node_of
-from mesh.worknode.system.node_profile import NO_SESSION, folder_of
+from mesh.worknode.system.node_profile import NO_SESSION, agent_id
 
 #: The key and the title of a task of `map` in 0.6.0, which did not record its batch.
 _MAP_KEY: Final = re.compile(rb"map:(.+):\d+", re.DOTALL)
@@ -93,7 +93,7 @@ class Ties:
                 yield from _linked(fields, "discovered_from")
             for (author, _), claim in store.task_state(item).claims.items():
                 for session in {claim.session or NO_SESSION, NO_SESSION}:
-                    yield worknode_id(folder_of(store.root), CLASS_OWN, own_key(author, session))
+                    yield agent_id(store, author, session)
 
     def _awaited_by(self, item: WorknodeId, fields: FieldReader) -> Iterator[WorknodeId]:
         # A part waits for the subtasks of the part before it, which keep that part. Once it has

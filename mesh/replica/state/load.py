@@ -75,10 +75,12 @@ def empty_entry_store(
     """Return a store without entries, ready for those of the log in *reader*."""
     table = EntryTable()
     pruning = stored_pruning(reader)
-    store = Store(root_worknode(mesh_id), table.order, table.dot_id)
+    ledger = Ledger(mesh_id, pruning=pruning)
+    store = Store(
+        root_worknode(mesh_id), table.order, table.dot_id, author=author, scopes=ledger.links.scopes
+    )
     if pruning is not None:
         store.manifest, store.pruned_keys = pruning.manifest, pruning.manifest.keys
-    ledger = Ledger(mesh_id, pruning=pruning)
     return EntryStore(ledger, table, store, Clock(), reader, author, verifier.data)
 
 

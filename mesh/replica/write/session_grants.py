@@ -34,6 +34,7 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import label_of, may_issue, revoked_by, session_grant, session_of
+from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.state.store import Origins
 from mesh.worknode.syntax.text import id_text
 from mesh.worknode.system.node_profile import profile_name
@@ -52,6 +53,10 @@ SESSIONS_MAX: Final = 1_024
 #: Grants to this node that are tried in search of a chain short enough to present. An estimate.
 MEMBERSHIPS_MAX: Final = 16
 _KEY_DIGITS: Final = 8
+_OUTSIDE_HINT: Final = (
+    "this machine was invited for a subtree: work within that, as with `under`, or leave this to a "
+    "member with rights there"
+)
 #: The roles that a refusal may suggest, by increasing permissions.
 _SUGGESTED_ROLES: Final = ("worker", "member", "coordinator", "root")
 
@@ -265,13 +270,13 @@ class SessionGrants:
             refused, reason = refusal
             tried = authority
         if (cut := self.revocation(session)) is not None:
-            raise Denied(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
+            raise Denied.of_grants(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
         if refused is None or tried is None:
             hint = self.grant_hint()
         else:
             role = self._sufficient_role(draft, tried, session, origins)
             hint = self.grant_hint(_existing_item(refused, draft), role)
-        raise Denied(f"permission denied: {describe_rejection(reason)}", hint=hint)
+        raise Denied.of_grants(f"permission denied: {describe_rejection(reason)}", hint=hint)
 
     def _sufficient_role(
         self, draft: Sequence[Op], tried: Authority, session: bytes, origins: Origins
@@ -286,13 +291,30 @@ class SessionGrants:
         return _SUGGESTED_ROLES[0]
 
     def grant_hint(self, item: WorknodeId | None = None, role: str = _SUGGESTED_ROLES[0]) -> str:
-        """Return how this node can get *role* on *item*, or in the whole mesh."""
+        """
+        Return how this node can get *role* on *item*, or else in all that it has been given.
+
+        For a restricted node, it advises no other subtree than one task's, and only for a day.
+        """
         store = self.entry_store.store
+        scopes = tuple(scope for grant in self._of_node() for scope in grant.scopes)
+        limit: list[str] = []
+        if (
+            scopes
+            and store.root not in scopes
+            and not self.entry_store.ledger.is_current_root(self.author)
+        ):
+            item = item or scopes[0]
+            if not store.authorization_origins().is_within(item, scopes):
+                creation = store.creation(item)
+                if creation is None or creation[1].kind not in CLAIMABLE:
+                    return _OUTSIDE_HINT
+                limit = ["--ttl", "1d"]
         name = profile_name(store, self.author) or label_of(self.entry_store.ledger, self.author)
         words = ["mesh", "grant", name or self.author.hex()[:_KEY_DIGITS]]
         if item is not None and item != store.root:
             words.append(id_text(item))
-        command = shlex.join([*words, "--role", role])
+        command = shlex.join([*words, "--role", role, *limit])
         return f"ask an administrator of the mesh for the permission: {command}"
 
     def revocation_reason(self) -> str:

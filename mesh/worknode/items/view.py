@@ -30,6 +30,7 @@ from mesh.worknode.resumption.suspension import is_endless
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.redaction import replace_secrets, secrets_of
 from mesh.worknode.syntax.text import Json, id_text, iso, to_json
+from mesh.worknode.system.folders import base_of
 
 #: Returns a member's name; empty if it is unknown.
 Label = Callable[[NodeKey], str]
@@ -312,7 +313,10 @@ def _parent(view: LazyView) -> Json:
 
 
 def _children(view: LazyView) -> Json:
-    return view.views.replica.store.child_count(view.node)
+    store = view.views.replica.store
+    is_granted = view.node in store.scopes.subtrees and view.node != store.root
+    has_base = is_granted and store.parent(base_of(store.root, view.node)) == view.node
+    return store.child_count(view.node) - has_base
 
 
 _PARTS: Final[dict[str, Callable[[LazyView], Json]]] = {

@@ -21,6 +21,7 @@ from crdt.hlc import milliseconds
 from mesh.worknode.lifecycle.markers import OF_RESTART, marker_kind
 from mesh.worknode.resumption.parts import part_of
 from mesh.worknode.state.store import Store
+from mesh.worknode.system.folders import is_in_base
 
 KIND: Final = "artefact"
 #: Registers in the plain namespace.
@@ -138,10 +139,12 @@ def is_internal(store: Store, node: WorknodeId) -> bool:
     Return whether lists leave an item out, unless they are asked for its kind.
 
     That holds for a file attached automatically, such as a run's log or a patch, and for the parts
-    and the marker of a restarted task.
+    and the marker of a restarted task, and for the system folders of a subtree with their items.
     """
     if _content(store, node) is not None:
         return store.value(node, NS_PLAIN, ROLE) in INTERNAL_ROLES
+    if store.scopes.has_subtrees and is_in_base(store, node):
+        return True
     return marker_kind(store, node) == OF_RESTART or part_of(store, node) is not None
 
 

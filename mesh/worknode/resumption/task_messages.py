@@ -1,4 +1,8 @@
-"""The messages of `mesh tell` by the task that they address, which has no link to them."""
+"""
+The messages of `mesh tell` by the task that they address, which has no link to them.
+
+A reader that may not write a message marks it as read in its node's profile.
+"""
 
 from __future__ import annotations
 
@@ -6,52 +10,101 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
-from crdt.cells import SET, DotCell
-from mesh.worknode.state.store import Store
-from mesh.worknode.syntax.text import id_bytes
-from mesh.worknode.system.folders import folder_named
+from capability.ops import NS_PLAIN, NS_SELF
+from crdt.cells import SET, CellKey, DotCell
+from mesh.worknode.state.store import Store, Told
+from mesh.worknode.syntax.text import id_bytes, id_text
+from mesh.worknode.system.folders import folder_id, folders_named, is_created_in, scope_of_folder
+from mesh.worknode.system.node_profile import FOLDER as AGENTS
 
-#: The creation key of the messages folder under the root.
+#: The name of the system folder.
 FOLDER: Final = "messages"
 RECIPIENTS: Final = "recipients"
+READ_BY: Final = "read_by"
+#: A set in a profile, of `read_mark`s.
+READ_MARKS: Final = "_read"
 
 
 def task_messages(store: Store, task: WorknodeId) -> list[WorknodeId]:
     """
     Return the messages to a task that are not archived, in no particular order.
 
-    Cost: O(messages) once, and then O(items changed since the last call).
+    Cost: O(messages and agents) once, and then O(items changed since the last call).
     """
-    folder = folder_named(store, FOLDER)
-    if not store.exists(folder):
+    if not has_messages(store):
         return []
-    family = store.tree.family(folder)
-    if store.told is None:
-        store.told = store.follow_rarely(), {}
-        store.told[0].update(family)
-    changed, by_recipient = store.told
-    for message in [item for item in changed if item in family]:
-        for recipient in _recipients(store, message):
-            by_recipient.setdefault(recipient, set()).add(message)
-    changed.clear()
-    return [message for message in by_recipient.get(task, ()) if message in family]
+    return [it for it in _told(store).by_recipient.get(task, ()) if _may_address(store, it, task)]
 
 
 def has_messages(store: Store) -> bool:
     """Whether `task_messages` may find any, for some task."""
-    return bool(store.tree.family(folder_named(store, FOLDER)))
+    if not store.scopes.has_subtrees:
+        return store.exists(folder_id(store.root, FOLDER, store.root))
+    return bool(folders_named(store, FOLDER))
 
 
 def addressed_by(store: Store, items: Iterable[WorknodeId]) -> set[WorknodeId]:
     """Return the tasks to which any messages among *items* are addressed."""
-    folder = folder_named(store, FOLDER)
-    family = store.tree.family(folder) if store.exists(folder) else ()
-    return {task for item in items if item in family for task in _recipients(store, item)}
+    if not has_messages(store):
+        return set()
+    messages = _within(store, FOLDER, items)
+    return {task for message in messages for task in _recipients(store, message)}
+
+
+def read_mark(message: WorknodeId, reader: str) -> str:
+    return f"{id_text(message)} {reader}"
+
+
+def read_marks(store: Store, profile: WorknodeId) -> Iterator[tuple[WorknodeId, str]]:
+    """Yield each message that a profile marks as read, with its reader."""
+    for mark in _texts(store, profile, (NS_SELF, READ_MARKS, SET)):
+        text, _, reader = mark.partition(" ")
+        if message := id_bytes(text):
+            yield message, reader
+
+
+def readers_of(store: Store, message: WorknodeId) -> list[str]:
+    """Return the names of those who have read a message, sorted."""
+    marked = _told(store).readers.get(message, ())
+    return sorted({*marked, *_texts(store, message, (NS_PLAIN, READ_BY, SET))})
+
+
+def _told(store: Store) -> Told:
+    if store.told is None:
+        store.told = Told(store.follow_rarely(), {}, {})
+        for name in (FOLDER, AGENTS):
+            for folder in folders_named(store, name):
+                store.told.changed.update(store.tree.family(folder))
+    told = store.told
+    if told.changed:
+        for message in _within(store, FOLDER, told.changed):
+            for recipient in _recipients(store, message):
+                told.by_recipient.setdefault(recipient, set()).add(message)
+        for profile in _within(store, AGENTS, told.changed):
+            for message, reader in read_marks(store, profile):
+                told.readers.setdefault(message, set()).add(reader)
+        told.changed.clear()
+    return told
+
+
+def _within(store: Store, name: str, items: Iterable[WorknodeId]) -> list[WorknodeId]:
+    """Return those of *items* that are in a system folder *name*."""
+    families = [store.tree.family(folder) for folder in folders_named(store, name)]
+    candidates = list(items)
+    return [item for family in families for item in candidates if item in family]
+
+
+def _may_address(store: Store, message: WorknodeId, task: WorknodeId) -> bool:
+    """Keep a restricted member from instructing the tasks of other subtrees."""
+    scope = scope_of_folder(store, store.parent(message), FOLDER)
+    return scope is not None and is_created_in(store, task, scope)
 
 
 def _recipients(store: Store, message: WorknodeId) -> Iterator[WorknodeId]:
-    cell = store.cell(message, (NS_PLAIN, RECIPIENTS, SET))
-    for _, address in cell.dots.values() if isinstance(cell, DotCell) else ():
-        if isinstance(address, str) and (recipient := id_bytes(address)):
-            yield recipient
+    return filter(None, map(id_bytes, _texts(store, message, (NS_PLAIN, RECIPIENTS, SET))))
+
+
+def _texts(store: Store, item: WorknodeId, key: CellKey) -> list[str]:
+    cell = store.cell(item, key)
+    members = cell.dots.values() if isinstance(cell, DotCell) else ()
+    return [member for _, member in members if isinstance(member, str)]

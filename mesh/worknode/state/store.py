@@ -16,10 +16,11 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import filterfalse, repeat
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from capability.columns import Registers
 from capability.ids import TRASH, NodeKey, WorknodeId
+from capability.member_scopes import MemberScopes
 from capability.ops import NS_PLAIN, NS_WORK, OP_REGISTER
 from capability.pruning import Manifest, PrunedKeys
 from crdt.cells import (
@@ -60,7 +61,7 @@ from mesh.worknode.state.routine import routine_kind
 from mesh.worknode.state.siblings import Siblings
 from mesh.worknode.state.task_state import EntryOrder, Step, TaskState
 
-__all__ = ["Creation", "Origin", "Origins", "Store", "Worknode"]
+__all__ = ["Creation", "Origin", "Origins", "Store", "Told", "Worknode"]
 
 #: Cell keys and parents that are interned. They come from peers, so there must be a limit. A guess.
 _KEYS_MAX: Final = 4_096
@@ -76,6 +77,15 @@ RESTARTED: Final = (NS_PLAIN, "_restarted")
 
 #: One node's current progress: task → (stamp, percent).
 type Reported = dict[WorknodeId, tuple[int, int]]
+
+
+class Told(NamedTuple):
+    """The index of `mesh.worknode.resumption.task_messages`, and the changes that it lacks."""
+
+    changed: set[WorknodeId]
+    by_recipient: dict[WorknodeId, set[WorknodeId]]
+    #: By message, the readers that profiles name.
+    readers: dict[WorknodeId, set[str]]
 
 
 class Finder(Protocol):
@@ -116,11 +126,11 @@ class Store:
     #: Redacted secrets that were read from the log, by pointer; see
     #: `mesh.worknode.syntax.redaction`.
     secrets: dict[bytes, str] = field(factory=dict, repr=False, eq=False)
-    #: The unread changes, and the messages by recipient; see
-    #: `mesh.worknode.resumption.task_messages`.
-    told: tuple[set[WorknodeId], dict[WorknodeId, set[WorknodeId]]] | None = field(
-        default=None, repr=False, eq=False
-    )
+    told: Told | None = field(default=None, repr=False, eq=False)
+    #: This node's key, for the limits that only it observes.
+    author: NodeKey = NodeKey(b"")
+    #: The ledger's record of where members' system folders may be.
+    scopes: MemberScopes = field(factory=lambda: MemberScopes(TRASH), repr=False, eq=False)
     #: Finished tasks that may have bypassed a gate, or have a rest. `unfinished` includes them.
     still_indexed: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.

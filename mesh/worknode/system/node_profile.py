@@ -2,19 +2,21 @@
 Node profiles: the item in the agents folder in which a node publishes facts about itself.
 
 Its id is derived from the node's key, so no other node can create it or write its own fields. It is
-created on first use.
+created on first use. A restricted member's profile and agents are in the folder of its subtree.
 """
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import Final, NamedTuple, TypedDict
 
-from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, worknode_id
+from capability.keys import PUBLIC_BYTES
 from capability.ops import NS_SELF
 from crdt.hlc import milliseconds
+from crdt.memo import memoized
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
+from mesh.worknode.system.folders import folder_id, folders_named, scope_of_folder
 
 #: The agents folder.
 FOLDER: Final = "agents"
@@ -35,35 +37,88 @@ POSTS: Final = "_posts"
 #: the majority. A member whose copy differs has left before it learnt of the hosts, and so goes on
 #: working in its share.
 FOLLOWERS: Final = "_majority_workers"
+#: When a node has moved its profile here from another subtree.
+MOVED: Final = "_moved"
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _PROFILES_MAX: Final = 1_024
 
 
-def folder_of(root: WorknodeId) -> WorknodeId:
-    """Return the id of the top-level `agents` folder, whether or not it exists yet."""
-    return worknode_id(root, CLASS_SHARED, FOLDER.encode())
+def own_scope(store: Store, author: NodeKey) -> WorknodeId:
+    """Return the subtree whose system folders have a node's own records; usually the root."""
+    scopes = store.scopes.by_holder.get(author, (store.root,))
+    if len(scopes) == 1:
+        return scopes[0]
+
+    def rank(scope: WorknodeId) -> tuple[int, bool, bool]:
+        profile = record_id(store, scope, author, NO_SESSION)
+        moved = store.register(profile, NS_SELF, MOVED)
+        return moved.hlc if moved else 0, store.exists(profile), scope == store.root
+
+    return max(scopes, key=rank)
 
 
-@lru_cache(maxsize=_PROFILES_MAX)
-def profile_id(root: WorknodeId, author: NodeKey) -> WorknodeId:
+def is_restricted(store: Store, author: NodeKey) -> bool:
+    return own_scope(store, author) != store.root
+
+
+@memoized(_PROFILES_MAX)
+def _record_id(root: WorknodeId, scope: WorknodeId, author: NodeKey, nonce: bytes) -> WorknodeId:
+    return worknode_id(folder_id(root, FOLDER, scope), CLASS_OWN, own_key(author, nonce))
+
+
+def record_id(store: Store, scope: WorknodeId, author: NodeKey, session: bytes) -> WorknodeId:
+    """Return the id that the record of a node's session has in the subtree *scope*."""
+    return _record_id(store.root, scope, author, session or NO_SESSION)
+
+
+def profile_id(store: Store, author: NodeKey) -> WorknodeId:
     """Return the id of a node's profile, whether or not it exists."""
-    return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))
+    scope = own_scope(store, author) if store.scopes.has_subtrees else store.root
+    return _record_id(store.root, scope, author, NO_SESSION)
+
+
+def agent_id(store: Store, author: NodeKey, session: bytes) -> WorknodeId:
+    """Return the id of a session's record. One from before a move of the profile counts too."""
+    nonce = session or NO_SESSION
+    if not store.scopes.has_subtrees:
+        return _record_id(store.root, store.root, author, nonce)
+    scopes = (own_scope(store, author), *store.scopes.by_holder.get(author, ()))
+    records = [_record_id(store.root, scope, author, nonce) for scope in scopes]
+    return next(filter(store.exists, records), records[0])
+
+
+def machine_of(store: Store, item: WorknodeId) -> NodeKey | None:
+    """Return the node whose agent or profile *item* is; None for any other item."""
+    origin = store.origins.get(item)
+    if origin is None or origin.key_class != CLASS_OWN:
+        return None
+    machine = NodeKey(origin.key[:PUBLIC_BYTES])
+    scope = scope_of_folder(store, origin.parent, FOLDER)
+    # A restricted member could create a record in another machine's name.
+    is_own = scope == store.root or scope in store.scopes.by_holder.get(machine, ())
+    return machine if is_own else None
+
+
+def agent_records(store: Store) -> dict[WorknodeId, NodeKey]:
+    """Return the agents and profiles that are not archived, with their machines, in order."""
+    items = (it for folder in folders_named(store, FOLDER) for it in store.siblings(folder))
+    return {item: machine for item in items if (machine := machine_of(store, item))}
 
 
 def profile_name(store: Store, author: NodeKey) -> str:
     """Return the display name that a node has set for itself after joining; empty if none."""
-    name = store.value(profile_id(store.root, author), NS_SELF, NAME)
+    name = store.value(profile_id(store, author), NS_SELF, NAME)
     return name if isinstance(name, str) else ""
 
 
 def has_left(store: Store, author: NodeKey) -> bool:
     """Return whether a node has announced that it has permanently left the mesh."""
-    return store.value(profile_id(store.root, author), NS_SELF, LEFT) is not None
+    return store.value(profile_id(store, author), NS_SELF, LEFT) is not None
 
 
 def published_workers(store: Store, author: NodeKey) -> dict[str, WorknodeId]:
     """Return the subtree of each worker that a node has published, by process."""
-    stored = to_json(store.value(profile_id(store.root, author), NS_SELF, WORKERS))
+    stored = to_json(store.value(profile_id(store, author), NS_SELF, WORKERS))
     pairs = stored.items() if isinstance(stored, dict) else ()
     return {process: under for process, text in pairs if (under := id_bytes(str(text)))}
 
@@ -82,7 +137,7 @@ class Post(NamedTuple):
 
 def published_posts(store: Store, author: NodeKey) -> list[Post]:
     """Return the posts of a node's published workers. A profile of 0.9.0 or earlier has none."""
-    stored = to_json(store.value(profile_id(store.root, author), NS_SELF, POSTS))
+    stored = to_json(store.value(profile_id(store, author), NS_SELF, POSTS))
     if not isinstance(stored, list):
         return []
     # After a downgrade, a node replaces its workers and leaves their posts behind.
@@ -97,7 +152,7 @@ def published_posts(store: Store, author: NodeKey) -> list[Post]:
 
 
 def published_followers(store: Store, author: NodeKey) -> list[Json]:
-    stored = to_json(store.value(profile_id(store.root, author), NS_SELF, FOLLOWERS))
+    stored = to_json(store.value(profile_id(store, author), NS_SELF, FOLLOWERS))
     return stored if isinstance(stored, list) else []
 
 
@@ -109,7 +164,7 @@ def ignores_majority(store: Store, author: NodeKey) -> bool:
 
 def workers_published_ms(store: Store, author: NodeKey) -> int:
     """Return when a node last published its workers or their posts; 0 if never."""
-    profile = profile_id(store.root, author)
+    profile = profile_id(store, author)
     cells = (store.register(profile, NS_SELF, name) for name in (WORKERS, POSTS))
     return max(milliseconds(it.hlc) if it is not None else 0 for it in cells)
 

@@ -8,7 +8,7 @@ ticket or a grant is issued; existing grants do not change.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypedDict
 
 from capability import permissions as p
 from capability.ops import NS_CONFIG
@@ -56,6 +56,26 @@ class Role:
         except ValueError:
             return None
         return cls(name, perms, description, False, model) if perms & p.READ else None
+
+
+class RoleView(TypedDict):
+    """A role as commands display it."""
+
+    name: str
+    help: str
+    allows: list[str]
+    shipped: bool
+    model: str | None
+
+
+def view_of(role: Role) -> RoleView:
+    return {
+        "name": role.name,
+        "help": role.help,
+        "allows": [name.lower() for name in p.names(role.perms)],
+        "shipped": role.is_built_in,
+        "model": role.model or None,
+    }
 
 
 _WORKER: Final = p.READ | p.COMMENT | p.WRITE | p.CREATE | p.CLAIM | p.EXECUTE | p.OWN

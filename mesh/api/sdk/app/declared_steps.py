@@ -35,14 +35,14 @@ from mesh.api.sdk.typed.annotations import NO_ANNOTATION, Unresolved, hint_of, n
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
-from mesh.core.errors import Mistake, UsageError
+from mesh.core.errors import Denied, Mistake, UsageError
 
 #: The pause between tries doubles up to this.
 DELAY_S_MAX: Final = 60.0
 _DOUBLINGS_MAX: Final = 30
 #: The attribute that marks the error of a step's own timeout.
 _TIMED_OUT: Final = "_mesh_timed_out"
-_NEVER_RETRIED: Final = (Fail, Snooze, Stopped, TaskFailed, Unsupported)
+_NEVER_RETRIED: Final = (Denied, Fail, Snooze, Stopped, TaskFailed, Unsupported)
 type _Errors = type[Exception] | tuple[type[Exception], ...]
 
 #: What the name of a `once` step may use, since its text follows from its value alone.

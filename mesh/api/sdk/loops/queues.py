@@ -11,7 +11,7 @@ import json
 import os
 import random
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
@@ -212,6 +212,10 @@ class PolledQueue:
                 await self.link.ask(call.operation, **call.arguments)
 
 
+#: Receives the number of the machine's grants, and why it may claim nothing, if it may not.
+type OnRights = Callable[[int, str | None], None]
+
+
 @contextmanager
 def _only_passing_errors() -> Iterator[None]:
     try:
@@ -243,7 +247,9 @@ class NodeQueue:
     #: The requests for tasks that have failed with a passing error, perhaps after a claim.
     _failed: deque[tuple[Wanted, str]] = field(factory=deque)
 
-    async def take(self, wanted: Wanted, most: int, **more: object) -> list[Claim] | None:
+    async def take(
+        self, wanted: Wanted, most: int, *, on_rights: OnRights, **more: object
+    ) -> list[Claim] | None:
         """
         Wait a while for tasks, and claim up to *most*; *more* has arguments of `loop_take`.
 
@@ -255,7 +261,7 @@ class NodeQueue:
             self.link.start(self._release_strays_in_time, wanted, None)
         try:
             await self._clean_up_failed_request()
-            return await self._take(wanted, min(most, TAKEN_MAX), more)
+            return await self._take(wanted, min(most, TAKEN_MAX), more, on_rights)
         except Unknown:
             await anyio.sleep(_JITTER_S)
         except BackPressure:
@@ -268,7 +274,7 @@ class NodeQueue:
         return None
 
     async def _take(
-        self, wanted: Wanted, most: int, more: Mapping[str, object]
+        self, wanted: Wanted, most: int, more: Mapping[str, object], on_rights: OnRights
     ) -> list[Claim] | None:
         link = self.link
         request = os.urandom(8).hex()
@@ -289,6 +295,8 @@ class NodeQueue:
                 self._failed.append((wanted, request))
             raise
         self._claimed.update(view["id"] for view in taken["tasks"])
+        if rights := taken.get("rights"):
+            on_rights(rights["grants"], rights["lost"])
         groups = taken["groups"]
         claims = [
             Claim(view, taken["inputs"].get(view["id"]), Group.of(groups.get(view["id"])))

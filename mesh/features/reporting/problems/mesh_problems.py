@@ -25,6 +25,7 @@ from mesh.features.reporting.problems.setup_needed import (
 from mesh.features.reporting.problems.slowed_workers import slowed_workers
 from mesh.features.reporting.problems.snoozing_tasks import snoozing_tasks
 from mesh.features.reporting.problems.unserved_swarms import frozen_alerts, outage_alerts
+from mesh.features.reporting.problems.unstored_hooks import unstored_hooks
 from mesh.features.reporting.waiting.waits import Found, Waits
 from mesh.operations.context import Context
 
@@ -69,6 +70,7 @@ MESH_PROBLEMS: Final = (
     MeshProblem(partial(setup_needed, code=SERVICE_FAILING), check="services", is_warning=True),
     # An alert would go to the channel that fails.
     MeshProblem(partial(setup_needed, code=CHANNEL_FAILING), check=None, is_warning=True),
+    MeshProblem(unstored_hooks, check="tasks"),
     MeshProblem(reused_tickets, check="tasks"),
     MeshProblem(late_machines, check="tasks"),
     MeshProblem(still_members, check="members", is_warning=True),

@@ -20,13 +20,15 @@ from mesh.replica.replica import Replica
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.duplicates import UNFIT
 from mesh.worknode.lifecycle.gates import checked_task, lineage
-from mesh.worknode.lifecycle.obstacles import WaitReason
+from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.outputs.files import FileRecord
 from mesh.worknode.state.store import Store
 
-#: A task that only unfit workers have taken needs a person after this time. A guess.
+#: A task needs a person after this time if its workers are unfit, or may not take it. A guess.
 UNFIT_MS: Final = 600_000
+#: A worker that passes over a task for these reasons does not count for its swarm.
+_NOT_SERVING: Final = frozenset({WaitReason.ANCESTOR, WaitReason.NO_PERMISSION})
 #: By code: the heading of the list, and the next step.
 UNTAKEN: Final = {
     "assigned": (
@@ -35,6 +37,10 @@ UNTAKEN: Final = {
     ),
     "outside": ("outside the project of every running worker", "mesh move {task} --under PROJECT"),
     "untaken": ("taken by no running worker", "change the task, or start a worker that takes it"),
+    "no_rights": (
+        "outside the rights of every running worker",
+        "start a worker on a machine that may claim it; see: mesh agents --workers",
+    ),
     "file_away": (
         "waiting for an attached file",
         "start that machine, or do without it: mesh file delete FILE",
@@ -70,6 +76,13 @@ def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | Non
     row = node.tasks.row(task)
     if first is not None and first.reason is WaitReason.ASSIGNED:
         return Untaken("assigned", f"it {first.why}")
+    if row is not None and _lack_rights(refusals):
+        # Elsewhere, the task may be meant for a person.
+        is_for_workers = not names and (is_linked or swarm_of(store, task) is not None)
+        is_lasting = node.now().wall_ms - row.since_ms > UNFIT_MS
+        why = "no running worker may take it: it is outside the rights of their machines"
+        watched = None if names else _watched_swarm(context, task)
+        return Untaken("no_rights", why, is_for_workers and is_lasting, watched)
     if first is not None and first.reason is not WaitReason.ANCESTOR:
         why = f"no running worker takes it: it {first.why}"
         return Untaken("untaken", why, is_linked and not names)
@@ -85,6 +98,11 @@ def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | Non
     is_stray = all(kind_of(store, item) != "project" for item in above) and not names
     why = f"no running worker takes it: it {first.why}"
     return Untaken("outside", why, is_stray and _is_linked(replica, first.on[0]))
+
+
+def _lack_rights(refusals: list[Obstacle]) -> bool:
+    """Whether some workers serve the task's place, and all of those may not claim it."""
+    return {it.reason for it in refusals} - {WaitReason.ANCESTOR} == {WaitReason.NO_PERMISSION}
 
 
 def unfit(context: Context, task: WorknodeId) -> Untaken | None:
@@ -132,7 +150,7 @@ def unserved_swarm(context: Context, takers: Takers, task: WorknodeId) -> Workno
     if assignees(replica, task) or checked_task(replica.store, task):
         return None
     refusals = takers.refusals(task)
-    if refusals is None or any(it.reason is not WaitReason.ANCESTOR for it in refusals):
+    if refusals is None or any(it.reason not in _NOT_SERVING for it in refusals):
         return None
     return swarm
 

@@ -27,14 +27,18 @@ async def name_maker(context: Context, maker: WorknodeId, children: Iterable[Wor
     store = context.node.replica.store
     unnamed = (it for it in children if store.exists(it) and known_maker(store, it) is None)
     if writes := [maker_write(child, maker) for child in unnamed]:
-        with suppress(Denied):
-            await context.submit(writes)
+        await context.submit(writes)
 
 
 async def name_caller(
     context: Context, caller: WorknodeId | None, keyed: Iterable[tuple[Any, str | None]]
 ) -> None:
-    """Name the *caller* on each created or found task with a key of the program's own."""
+    """
+    Name the *caller* on each created or found task with a key of the program's own.
+
+    Raises:
+        Denied: It could otherwise escape the caller's budget, or be cancelled while awaited.
+    """
     store = context.node.replica.store
     writes = [
         write
@@ -44,8 +48,7 @@ async def name_caller(
         for write in caller_writes(store, child, caller, is_new=not task["existed"])
     ]
     if writes:
-        with suppress(Denied):
-            await context.submit(writes)
+        await context.submit(writes)
 
 
 async def name_project(

@@ -46,6 +46,8 @@ GRANT_WAIT_MS: Final = 4_000 + STAGGER_STEPS_MAX * STAGGER_MS
 _POLL_S: Final = 0.1
 #: By how much a helper's grant must outlast a task's `max_duration`.
 _MARGIN_MS: Final = 60_000
+#: Covers the notice with which `mesh.features.automation.expiry` releases a claim, and its period.
+_LAST_MS: Final = 4_000
 
 
 class OptIn(TypedDict):
@@ -99,10 +101,13 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
 
     An idle node can get a temporary grant to help with another region's swarm. If it has no other
     grant for the task, the predicate is false when the swarm no longer accepts such help, or the
-    grant may expire before the result is written.
+    grant may expire before the result is written. It is also false in the last seconds of any other
+    grant, in which the node would at once release the claim.
     """
     permissions = permissions_of(node)
-    if not any(map(is_helper_grant, permissions.of(node.node_key))):
+    soon_ms = permissions.wall_ms + _LAST_MS
+    own = permissions.of(node.node_key)
+    if not any(is_helper_grant(grant) or grant.exp_ms <= soon_ms for grant in own):
         return lambda _: True
 
     def lasts(task: WorknodeId) -> bool:
@@ -111,8 +116,9 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
             permissions.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
         )
         return any(
-            not is_helper_grant(grant)
-            or (grant.exp_ms > end_ms and permissions.opt_in(grant.scopes[0]))
+            grant.exp_ms > end_ms and permissions.opt_in(grant.scopes[0])
+            if is_helper_grant(grant)
+            else grant.exp_ms > soon_ms
             for grant in permissions.on(node.node_key, task, CLAIM)
         )
 

@@ -194,7 +194,7 @@ def _reason(node: Node, task: WorknodeId, claim: Step) -> Reason | None:
         return None
     if author == node.node_key:
         return None if is_job_session(local_agent(node, claim.session).session) else "no_worker"
-    # A member that is limited to a subtree publishes no names of sessions.
+    # A session that is limited to a subtree has no record with its name.
     session = session_name(replica, agent_of(replica, author, claim.session))
     if not claim.session or (session and not is_job_session(session)):
         return "no_worker"

@@ -14,14 +14,14 @@ from typing import Final, Literal, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
-from crdt.cells import LOG, REGISTER, SET, Dot, DotCell, RegisterCell, dot_entry
+from crdt.cells import LOG, REGISTER, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.text import has_conflict
 from mesh.core import sessions
 from mesh.core.workers import is_job_session
 from mesh.features.agents.registry import agent_of, has_loop, session_name
-from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER, inherited_messages
+from mesh.features.memory.messages import CORRECTION, SENDER, inherited_messages
 from mesh.features.policy.edits import (
     COMMENTS,
     IN_TIME,
@@ -33,7 +33,7 @@ from mesh.features.policy.edits import (
 from mesh.replica.replica import Replica
 from mesh.worknode.lookup.reading import log, read_fields
 from mesh.worknode.outputs.files import ADDED
-from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.resumption.task_messages import readers_of, task_messages
 from mesh.worknode.state.record import Worknode
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.syntax.text import Json, to_json
@@ -124,7 +124,7 @@ def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
                 str(body.value),
                 is_now=mark.get("is_now") is True,
                 was_open=mark.get("was_open") is True,
-                is_read=bool(fields.members(NS_PLAIN, READ_BY, SET)),
+                is_read=bool(readers_of(replica.store, message)),
                 is_inherited=message in inherited,
             )
 

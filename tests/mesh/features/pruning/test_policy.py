@@ -202,7 +202,7 @@ async def test_expired_runners_leave_no_trace(mesh):
         await keeper.prune(anna.node, wall_ms() + 2 * service.DAY_MS)
         await agree(anna.node, ben.node)
         replica = anna.node.replica
-        assert not replica.store.exists(profile_id(replica.store.root, runner.node.node_key))
+        assert not replica.store.exists(profile_id(replica.store, runner.node.node_key))
         sizes.append((replica.table.last, len(replica.entry_store.ledger.members())))
     assert sizes[1] == sizes[2]
     await agree(anna.node, (await admit(mesh, ticket, ben)).node)

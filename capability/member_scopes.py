@@ -1,0 +1,50 @@
+"""The subtrees in which members may have created items of their own."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.authority import Authority
+from capability.bodies import SESSION
+from capability.ids import NodeKey, WorknodeId
+from capability.permissions import CREATE, OWN
+from crdt.classes import define, field
+
+#: What a member needs in order to keep records about itself.
+RECORDING: Final = CREATE | OWN
+
+
+@define(eq=False)
+class MemberScopes:
+    """
+    The scopes of all grants with `RECORDING`, including those that have expired or are revoked.
+
+    What was stored under such a grant outlasts it. So this only grows, and does not depend on the
+    order in which grants arrive.
+
+    Attributes:
+        by_holder: The sorted scopes of each member or ticket.
+        subtrees: All those scopes.
+        has_subtrees: Whether any of them is less than the whole mesh.
+        version: Increases with each change.
+    """
+
+    root: WorknodeId
+    by_holder: dict[NodeKey, tuple[WorknodeId, ...]] = field(factory=dict)
+    subtrees: set[WorknodeId] = field(factory=set)
+    has_subtrees: bool = False
+    version: int = 0
+
+    def note(self, grant: Authority) -> None:
+        if grant.akind == SESSION or RECORDING & ~grant.perms:
+            return
+        known = self.by_holder.get(grant.audience, ())
+        self.by_holder[grant.audience] = tuple(sorted({*known, *grant.scopes}))
+        self.subtrees.update(grant.scopes)
+        self.has_subtrees |= any(scope != self.root for scope in grant.scopes)
+        self.version += 1
+
+    def note_root(self, key: NodeKey) -> None:
+        """Record a root key, which needs no grant."""
+        self.by_holder[key] = tuple(sorted({*self.by_holder.get(key, ()), self.root}))
+        self.version += 1

@@ -1,0 +1,210 @@
+"""A restricted member's profile, agents, messages, events and alerts lie in its subtree."""
+
+import pytest
+
+import mesh
+from mesh.features.events.membranes import _emitted
+from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.syntax.text import id_bytes, id_text
+from mesh.worknode.system.folders import EVENTS, items_in
+from tests.restricted.refusals import noting_refusals
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
+
+pytestmark = [pytest.mark.full, pytest.mark.integration]
+
+
+def texts(session):
+    return sorted(it["text"] for it in session.ask("inbox"))
+
+
+def paths(site, kind):
+    site.cluster.converge()
+    return {it["path"].rpartition("/")[0] for it in site.office.list(kind=kind)}
+
+
+def test_other_regions_see_its_worker_and_leave_it_its_tasks(site):
+    where = []
+    site.office.update(PUBLIC, set={"region": "gpu"})
+    with noting_refusals() as refusals:
+        for node in ("rent", "office"):
+            site.cluster.start(
+                node, lambda m, node=node: m.serve(lambda _: where.append(node), under="/Wiki")
+            )
+        site.sleep(10)
+        for _ in range(6):
+            site.office.create("Page", under=PUBLIC)
+            site.sleep(2)
+
+    assert (where, refusals) == (["rent"] * 6, [])
+    assert "rent" in [it["node"] for it in site.office.ask("worker_list")]
+
+
+def test_in_a_split_it_has_a_share_of_its_subtree_and_of_no_other(site):
+    started = []
+    site.office.update("/Wiki", set={"when_apart": "share"})
+    for place in (PUBLIC, INTERNAL):
+        for _ in range(8):
+            site.office.create(place[6:], under=place, set={"not_before": "in 90 seconds"})
+    for node in ("rent", "office"):
+
+        def handle(task, node=node):
+            started.append((task.title, node, task.id))
+
+        site.cluster.start(node, lambda m, handle=handle: m.serve(handle, under="/Wiki"))
+    site.sleep(20)
+    site.cluster.partition("rent")
+    site.sleep(100)
+
+    assert len({task for *_, task in started}) == len(started) == 16
+    assert ("Public", "rent") in {it[:2] for it in started}
+
+
+def test_in_a_split_it_has_a_share_of_its_budget(site):
+    paid = []
+    site.office.set_budget(PUBLIC, cost=8)
+    for node in ("rent", "office"):
+
+        def pay(task, node=node):
+            paid.append(node)
+            task.spend(cost=1)
+
+        site.cluster.start(node, lambda m, pay=pay: m.serve(pay, under="/Wiki"))
+    site.sleep(20)
+    site.cluster.partition("rent")
+    site.sleep(40)
+    for _ in range(8):
+        site.office.create("Page", under=PUBLIC)
+        site.rent.create("Page", under=PUBLIC)
+    site.sleep(30)
+
+    assert sorted(paid) == ["office"] * 4 + ["rent"] * 4
+
+
+def test_it_reads_each_message_once_and_the_sender_sees_that(site):
+    task = site.office.create("Page", under=PUBLIC)
+    site.cluster.converge()
+    site.rent.ask("claim", node=task.id)
+    site.cluster.converge()
+    for address in (task.id, "rent", "ada", "all"):
+        site.office.ask("tell", to=address, text=f"to {address}")
+    site.cluster.converge()
+
+    assert len(texts(site.rent)) == 4
+    assert texts(site.rent) == []
+    site.cluster.converge()
+    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [["ada at rent"]] * 4
+    stored = {it["title"]: it["path"] for it in site.office.list(kind="message")}
+    assert [title for title, path in stored.items() if PUBLIC not in path] == ["to all"]
+
+
+def test_it_answers_anyone_but_instructs_only_its_own_tasks(site):
+    inside, outside = (site.office.create("Page", under=it).id for it in (PUBLIC, INTERNAL))
+    site.cluster.converge()
+    site.rent.ask("tell", to="office", text="Done soon")
+    site.rent.ask("tell", to=inside, text="Use blue")
+    with pytest.raises(mesh.Denied):
+        site.rent.ask("tell", to=outside, text="Use red")
+    [message] = [it.id for it in site.rent.list(kind="message") if it.title == "Use blue"]
+    site.rent.update(message, add={"recipients": outside})
+    site.cluster.converge()
+
+    async def told(node):
+        return [len(task_messages(node.replica.store, id_bytes(it))) for it in (inside, outside)]
+
+    assert site.cluster._thread("office").call(told) == [1, 0]
+    assert texts(site.office) == ["Done soon"]
+
+
+def test_its_events_concern_only_its_subtree(site):
+    public, internal = (site.office.show(it).id for it in (PUBLIC, INTERNAL))
+    site.rent.ask("emit", type="built")
+    with pytest.raises(mesh.Denied):
+        site.rent.ask("emit", type="built", about=INTERNAL)
+    site.office.ask("emit", type="ordered", about=PUBLIC)
+    site.office.ask("emit", type="ordered", about=INTERNAL)
+
+    assert paths(site, "report") == {f"/test{PUBLIC}/_mesh/events", "/test/events"}
+    [built] = [it.id for it in site.office.list(kind="report") if it.title == "built"]
+    site.rent.update(built, add={"related": internal})
+    site.cluster.converge()
+
+    async def subjects(node):
+        events = items_in(node.replica.store, EVENTS)
+        return sorted(id_text(_emitted(node.replica, it)[0]) for it in events)
+
+    assert site.cluster._thread("office").call(subjects) == sorted([public, public, internal])
+
+
+@pytest.mark.parametrize("planned", [PUBLIC, "/Wiki"])
+def test_its_breach_of_a_plan_raises_an_alert(site, planned, tmp_path):
+    (tmp_path / ".git").mkdir()
+    task = site.office.create("Page", under=PUBLIC)
+    site.office.ask("plan_add", title="Plan", phase=["build: src/**"], on=planned)
+    site.cluster.converge()
+    site.rent.ask("claim", node=task.id)
+    with pytest.raises(mesh.Precondition):
+        site.rent.ask("plan_check", paths=["secrets.txt"], folder=str(tmp_path))
+
+    assert paths(site, "alert") == {f"/test{PUBLIC}/_mesh/alerts"}
+
+
+def test_its_agents_and_notes_are_stored_and_the_project_lists_only_its_work(site):
+    site.office.create("Page", under=PUBLIC)
+    site.rent.ask("agent_register", role="writer")
+    site.rent.ask("rename", name="rented")
+
+    assert f"/test{PUBLIC}/_mesh/agents" in paths(site, "agent")
+    assert [it["name"] for it in site.office.ask("peers")] == ["rented"]
+    assert [it.title for it in site.office.list(under=PUBLIC)] == ["Page"]
+    assert [it["title"] for it in site.office.ask("tree", node=PUBLIC)] == ["Public", "Page"]
+    assert site.office.show(PUBLIC)["children"] == 1
+    site.rent.ask("remember", text="The wiki is in English")
+
+
+def test_its_profile_follows_its_rights(site):
+    site.rent.ask("rename", name="rent2")
+    site.cluster.converge()
+    site.office.ask("grant", who="rent2", role="worker", ttl="30s")
+    site.sleep(5)
+    site.rent.ask("agent_register")
+    assert "/test/agents" in paths(site, "agent")
+    site.sleep(30)
+
+    with noting_refusals() as refusals:
+        assert [it["name"] for it in site.office.ask("peers")] == ["rent2"]
+        site.rent.ask("rename", name="rent3")
+        site.rent.ask("agent_register", role="writer")
+    site.cluster.converge()
+    assert ([it["name"] for it in site.office.ask("peers")], refusals) == (["rent3"], [])
+
+
+def test_its_agent_is_registered_when_it_claims_under_a_second_grant(site):
+    task = site.office.create("Page", under=INTERNAL)
+    site.rent.ask("rename", name="rented")
+    site.cluster.converge()
+    site.office.ask("grant", who="rented", on=INTERNAL, role="worker")
+    site.office.ask("grant", who="rented", role="validation")
+    site.sleep(3)
+    site.rent.ask("claim", node=task.id)
+
+    assert paths(site, "agent") == {f"/test{PUBLIC}/_mesh/agents"}
+    assert site.office.show(task)["claim"]["agent"] is not None
+
+
+def test_its_ticket_is_for_its_own_subtree():
+    with open_site("member") as site:
+        assert site.rent.invite(role="observer", no_address=True)
+        with pytest.raises(mesh.Denied):
+            site.rent.invite(role="observer", under="/")
+
+
+def test_a_hint_advises_no_more_than_one_task_for_a_day(site):
+    task = site.office.create("Page", under=INTERNAL)
+    site.cluster.converge()
+    with pytest.raises(mesh.Denied) as caught:
+        site.rent.update(task, set={"priority": 1})
+    assert caught.value.hint.endswith(f"mesh grant rent {task.id} --role worker --ttl 1d")
+    for place in ("/", "/Wiki", INTERNAL):
+        with pytest.raises(mesh.Denied) as caught:
+            site.rent.create("Page", under=place)
+        assert "mesh grant" not in caught.value.hint
