@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from mesh import Denied
 from mesh.testing import Cluster
 from tests.judging.history import ALL
 from tests.judging.ledger import Ledger
@@ -40,8 +41,15 @@ WARM_UP_S = 8
 def open_world(scenario: Scenario, folder: Path) -> Iterator[World]:
     """Start the scenario's hosts. The ledger goes into *folder*."""
     options = {"virtual": True, "seed": scenario["seed"], "beat_s": _heartbeat_s(scenario)}
-    with Cluster(scenario["hosts"], **options) as cluster, ExitStack() as stack:
+    restricted = _restricted_hosts(scenario)
+    hosts = {host: region for host, region in scenario["hosts"].items() if host not in restricted}
+    with Cluster(hosts, **options) as cluster, ExitStack() as stack:
         yield World(scenario, cluster, folder, stack)
+
+
+def _restricted_hosts(scenario: Scenario) -> list[str]:
+    """Return the hosts that are invited for the swarm alone."""
+    return [host for host in scenario["hosts"] if host in scenario.get("restricted", ())]
 
 
 def _heartbeat_s(scenario: Scenario) -> float:
@@ -78,6 +86,8 @@ class World:
         #: An error in the log is no finding if it has one of these texts.
         self.expected_errors = [PLANNED]
         self.frozen_hosts: set[str] = set()
+        #: Hosts with a worker and no person, which a feature adds and removes.
+        self._guests: set[str] = set()
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
         #: What lasts as long as the world.
         self.stack = stack
@@ -120,6 +130,9 @@ class World:
         for path in (SWARM, MAIN, ELSEWHERE, MAPS):
             parent, _, name = path.rpartition("/")
             self.founder.create(name, kind="swarm", under=parent or None)
+        for host in _restricted_hosts(self.scenario):
+            self.cluster.invite(host, under=SWARM, region=self.scenario["hosts"][host])
+            self._connect(host)
         for feature in self.features:
             feature.set_up()
         self.cluster.converge()
@@ -177,6 +190,24 @@ class World:
         if host in self.hosts_with_loops:
             return work
         return serve_in_threads if self.scenario["is_threaded"] else serve
+
+    def invite_guest(self, host: str, **options: Any) -> None:
+        self.cluster.invite(host, **options)
+        self._guests.add(host)
+
+        async def serve(session: Any) -> None:
+            try:
+                await session.serve(self._new_worker(host).handle, **self.serve_options)
+            except Denied as error:
+                if "revoked" not in error.message:
+                    raise
+
+        self.cluster.start(host, serve)
+
+    def remove_guest(self, host: str) -> None:
+        self.cluster.kill(host)
+        self._ledgers_of_workers[host].close()
+        self.note("died", host=host, life=self._life(host), was_ordered=True)
 
     def _new_worker(self, host: str) -> Worker:
         self._lives[host] += 1
@@ -240,7 +271,7 @@ class World:
             del self.people[host]
 
     def start(self, host: str) -> None:
-        if host not in self.people:
+        if host not in self.people and host not in self._guests:
             self.cluster.restart(host)
             self._connect(host)
             self.note("healed", id=self._deaths.pop(host))

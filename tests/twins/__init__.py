@@ -7,4 +7,5 @@ Twin tests: the same work with and without one feature must get the same answers
 - `effects` tries every writing operation, and notes what becomes of its task.
 - `answers` makes the answers of two meshes comparable, and finds their differences.
 - `test_families` has twins of another kind: one program, with and without children.
+- `test_restricted` has the twins of a member with the whole mesh, and one with only a subtree.
 """

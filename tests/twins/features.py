@@ -27,6 +27,7 @@ from mesh.api.sdk.runs.serving import Dispatcher
 from mesh.features.budgets.spending import is_hard
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.write.plan import Planner
+from mesh.testing import Cluster
 from mesh.worknode.backlog.locks import LOCK
 from mesh.worknode.items.declared import handler_of
 from mesh.worknode.resumption.parts import has_ever_restarted
@@ -66,10 +67,16 @@ class Feature:
     may_differ: tuple[MayDiffer, ...] = ()
     #: The stage in which `make test-full` tries the writing operations. `make slow` tries all.
     stage = "ready"
+    founder = NODE
 
     def in_force(self) -> AbstractContextManager[object]:
         """Return what holds for the whole life of the twin's mesh."""
         return nullcontext()
+
+    def open_service(self, cluster: Cluster) -> str:
+        """Create the item below which all work lies, and bring `NODE` into the mesh."""
+        with cluster.connect(self.founder) as m:
+            return str(m.create("Service", kind="swarm").id)
 
     def prepare(self, m: Any, swarm: str) -> None:
         """Set up the swarm, before it has tasks."""

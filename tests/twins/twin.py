@@ -110,7 +110,7 @@ class Twin:
 
     def learn_names(self) -> None:
         # The titles of alerts and messages name tasks.
-        for kind in ("task", "subtask", None):
+        for kind in ("task", "subtask", None, "agent"):
             for item in self.m.ask("list", kind=kind, limit=1_000):
                 self.names.add(item)
 
@@ -121,13 +121,14 @@ def open_twin(feature: Feature, *, rounds: int, round_s: float) -> Iterator[Twin
     try:
         with (
             feature.in_force(),
-            Cluster([NODE], virtual=True) as cluster,
+            Cluster([feature.founder], virtual=True) as cluster,
             # On a busy machine, a slow import would let the clock run in only one of the twins.
             patiently(),
-            cluster.connect(NODE) as m,
         ):
-            swarm = m.create("Work", kind="swarm", under=m.create("Service", kind="swarm")).id
-            feature.prepare(m, swarm)
-            yield Twin(feature, cluster, m, swarm, rounds, round_s)
+            service = feature.open_service(cluster)
+            with cluster.connect(NODE) as m:
+                swarm = m.create("Work", kind="swarm", under=service).id
+                feature.prepare(m, swarm)
+                yield Twin(feature, cluster, m, swarm, rounds, round_s)
     finally:
         logging.disable(logging.NOTSET)
