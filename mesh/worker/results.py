@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, overload
 
 if TYPE_CHECKING:
-    from mesh.worknode.system import roles
     from mesh.features.coding_agents.brief import Brief
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
     from mesh.features.tasks.claiming.ready import BacklogCounts
     from mesh.features.tasks.steering.steering import Instructions
     from mesh.worknode.lookup.names import WorknodeRef
+    from mesh.worknode.system import roles
 
 Args = Mapping[str, Any]
 
