@@ -330,6 +330,11 @@ class Ledger:
         """The entry in which the recovery key replaced the root keys, if any."""
         return self._validator.rotation.act
 
+    @property
+    def has_cuts(self) -> bool:
+        """Whether any revocation is stored, in force or not. Cost: O(1)."""
+        return bool(self._validator.cuts)
+
     def cuts_of(self, leaf: bytes) -> tuple[AuthorityEntry, ...]:
         """Return the revocations in force on this grant or its ancestors. Cost: O(1)."""
         act = self.links.acts.get(leaf)

@@ -35,6 +35,7 @@ from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_st
 from mesh.features.monitoring.peer_down import down_peers, resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.reporting.problems.majorities import MajorityView, majority_views
+from mesh.features.reporting.problems.undone_writes import undone_writes
 from mesh.features.tasks.managing.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import (
@@ -285,6 +286,8 @@ async def sync(context: Context, args: SyncArgs) -> SyncResult:
             while not _is_in_sync(peers := _connected(context)):
                 await context.emit({"peers": len(peers), "in_sync": _count_in_sync(peers)})
                 await trio.sleep(SYNC_POLL_S)
+    for found in undone_writes(context):
+        context.warn(f"{found.wait['message']}; {found.wait['hint']}")
     peers = _connected(context)
     return {"in_sync": _is_in_sync(peers), "peers": peers}
 

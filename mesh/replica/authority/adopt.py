@@ -20,6 +20,7 @@ from capability.verdict import Verdict
 from mesh.core.effects import Effect
 from mesh.core.errors import Denied, Precondition
 from mesh.core.inputs import Adopt, Now
+from mesh.replica.repair.undone import copied_entries, voided_entries
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 
@@ -34,12 +35,14 @@ def adoptable_entries(
     if lane is None or covered is None:
         return []
     touching = None if node is None else set(entry_store.touching(node))
+    copied = copied_entries(entry_store, author, voided_entries(entry_store, author))
     numbers = (table.number[entry_id] for _, entry_id in lane.stored_from(1))
     return [
         n
         for n in numbers
         if table.verdicts[n] != Verdict.COUNTS
         and table.required[n]
+        and n not in copied
         and (touching is None or n in touching)
     ]
 

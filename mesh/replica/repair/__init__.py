@@ -13,6 +13,8 @@ entries again under it: those of the old key that peers lack or reject. `startup
 *Start-up rows* are those left by the node's last run. After a restore, that run may have sealed
 them already.
 
+`undone` writes again what a revocation has undone, if another grant of this node covers it.
+
 In a pruned mesh, `kept_entries` decides what a repair keeps of the pruning. `settled` tells the
 set-aside entries that were pruned, and must not be repeated, from those that the mesh never had.
 """

@@ -27,6 +27,7 @@ from typing import Final, cast
 
 from attrs import evolve
 
+from capability.authority import Authority
 from capability.bodies import SESSION
 from capability.data_body import Data, build_data, encode_data
 from capability.entry import LANE_DATA, Entry
@@ -102,7 +103,7 @@ class Reissue:
     #: Whether a repair has intervened, so that progress must be derived from the log.
     is_in_doubt: bool = False
     row_filter: SealedRowFilter = field(init=False)
-    _rewriter: _Rewriter | None = None
+    _rewriter: Rewriter | None = None
     _settled: Settled | None = None
     #: Members that this node has been in sync with since start-up.
     synced: set[NodeKey] = field(factory=set)
@@ -208,9 +209,9 @@ class Reissue:
                 return
         self.runs.append((at, seq, 1))
 
-    def _restore_rewriter(self) -> _Rewriter:
+    def _restore_rewriter(self) -> Rewriter:
         """Return the rewriter, with its state from before a restart."""
-        rewriter = _Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
+        rewriter = Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
         lane = self.entry_store.ledger.lane(self.writer.author, LANE_DATA)
         if self.is_in_doubt:
             rewriter.may_repeat = lane is not None and lane.floor > 0
@@ -247,9 +248,9 @@ def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, 
 
 
 @define
-class _Rewriter:
+class Rewriter:
     """
-    Turns entries of the old key into entries of the new one.
+    Turns entries of the old key, or own ones that are invalid, into new entries.
 
     All parseable operations of an entry are copied, except known duplicates.
     """
@@ -295,11 +296,13 @@ class _Rewriter:
             self.lost += 1
             return 0, []
         self.lost += len(data.ops) - len(parsed_operations(data))
-        remaining = [(at, _for_new_key(op)) for at, op in self.row_filter.remaining(entry, data)]
+        remaining = self.row_filter.remaining(entry, data)
+        if is_rekeyed := entry.header.author != self.writer.author:
+            remaining = [(at, _for_new_key(op)) for at, op in remaining]
         if not remaining:
             return 0, []
         draft = [op for _, op in remaining]
-        effects = self._repeat_claims(draft, entry, data, now)
+        effects = self._repeat_claims(draft, entry, data, now) if is_rekeyed else []
         effects += self._open(draft, data, len(entry.body), now)
         group = self.writer.group
         assert group is not None
@@ -316,6 +319,27 @@ class _Rewriter:
                 ),
             )
         return group.facts.seq, effects + self.writer.seal()
+
+    def is_covered(self, entry: Entry, now: Now) -> bool:
+        """Whether a grant in force permits all operations of *entry*."""
+        data = self.entry_store.data_of(entry)
+        draft = [op for _, op in parsed_operations(data)] if data else []
+        if data is None or not 0 < len(draft) == len(data.ops):
+            return False
+        try:
+            self._covering(draft, data.session, now)
+        except Denied:
+            return False
+        return True
+
+    def _covering(self, draft: Sequence[Op], session: bytes, now: Now) -> Authority:
+        fresh = {
+            op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
+            for op in draft
+            if isinstance(op.payload, Create)
+        }
+        origins = self.entry_store.store.authorization_origins(fresh)
+        return self.writer.session_grants.covering(draft, session, now, origins=origins)
 
     def _repeat_claims(
         self, draft: Sequence[Op], entry: Entry, data: Data, now: Now
@@ -351,17 +375,11 @@ class _Rewriter:
         If there is none, it cites the first valid grant, and the operations that this does not
         permit are rejected individually.
         """
-        fresh = {
-            op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
-            for op in draft
-            if isinstance(op.payload, Create)
-        }
         session_grants = self.writer.session_grants
         session = data.session
-        origins = self.entry_store.store.authorization_origins(fresh)
         effects: list[Effect] = []
         try:
-            authority = session_grants.covering(draft, session, now, origins=origins)
+            authority = self._covering(draft, session, now)
             name = self._names.get(session, "")
             if name:
                 authority, effects = self.writer.open_session(authority, name, now)
@@ -460,6 +478,15 @@ def already_reissued(
             matches.append((at, seq))
             queue.popleft()
     return sorted(matches)
+
+
+def identity_of(entry_store: EntryStore, n: int) -> object:
+    """Return a value that entry *n* shares with a copy by the same key."""
+    entry = entry_store.read(n)
+    if (data := entry_store.data_of(entry)) is None:
+        return entry.id
+    ops = [op for _, op in parsed_operations(data)]
+    return _fingerprint(data, ops), *_stamps(entry, ops)
 
 
 def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:

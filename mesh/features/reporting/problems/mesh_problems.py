@@ -24,6 +24,7 @@ from mesh.features.reporting.problems.setup_needed import (
 )
 from mesh.features.reporting.problems.slowed_workers import slowed_workers
 from mesh.features.reporting.problems.snoozing_tasks import snoozing_tasks
+from mesh.features.reporting.problems.undone_writes import undone_writes
 from mesh.features.reporting.problems.unserved_swarms import frozen_alerts, outage_alerts
 from mesh.features.reporting.problems.unstored_hooks import unstored_hooks
 from mesh.features.reporting.waiting.waits import Found, Waits
@@ -74,5 +75,6 @@ MESH_PROBLEMS: Final = (
     MeshProblem(reused_tickets, check="tasks"),
     MeshProblem(late_machines, check="tasks"),
     MeshProblem(still_members, check="members", is_warning=True),
+    MeshProblem(undone_writes, check=None),
     MeshProblem(wrong_clocks, check="clocks", is_warning=True),
 )
