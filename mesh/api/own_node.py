@@ -416,6 +416,12 @@ async def _hand_over(node: Node, timeout_s: float) -> None:
         left = await hand_over(node, min(CONTACT_S_MAX, deadline_s - trio.current_time()))
         if left["done"]:
             return
+        if node.replica.writer.session_grants.revocation() is not None:
+            log_warning(
+                "this node was revoked, so the mesh rejects its latest writes, unless an admin "
+                f"runs: mesh adopt {node.node_key.hex()[:8]}"
+            )
+            return
         has_keeper = any(not is_ephemeral(node.replica, peer) for peer in node.hellos())
         if trio.current_time() >= deadline_s or not (must_wait or has_keeper):
             break

@@ -64,7 +64,12 @@ def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     heartbeats).
     """
     backlog.refresh()
-    return {name: _region(beats, ages, backlog) for name, ages in _ages(beats, now).items()}
+    revoked = {it for it in beats.heard if not beats.is_member(it, now)}
+    found = {}
+    for name, ages in _ages(beats, now).items():
+        if members := {it: age_s for it, age_s in ages.items() if it not in revoked}:
+            found[name] = _region(beats, members, backlog)
+    return found
 
 
 def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:

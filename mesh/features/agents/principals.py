@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from attrs import evolve
+
 from capability.bodies import JOIN, MEMBER
 from capability.ids import NodeKey
 from capability.ticket import TICKET_PREFIX, decode_ticket
@@ -38,11 +40,12 @@ class Target:
     session: bytes = b""
 
 
-def target_of(context: Context, reference: str) -> Target:
+def target_of(context: Context, reference: str, *, with_revoked: bool = False) -> Target:
     """
     Resolve a user's *reference* to the ticket, node or agent whose access is to be revoked.
 
-    Raise an error if it is unknown or ambiguous, or has no grants to revoke.
+    Raise an error if it is unknown or ambiguous, or has no grants to revoke. *with_revoked*
+    includes its revoked grants, whose cutoff can be moved earlier.
     """
     if reference.strip().lower().startswith(TICKET_PREFIX):
         return _ticket(context.node.replica, reference)
@@ -60,6 +63,8 @@ def target_of(context: Context, reference: str) -> Target:
             hint="use the id instead",
         )
     (target,) = matches
+    if with_revoked and target.node is not None:
+        target = evolve(target, grants=tuple(_all_grants(context.node.replica, target)))
     if not target.grants:
         is_leader = (
             target.node is not None
@@ -70,9 +75,18 @@ def target_of(context: Context, reference: str) -> Target:
             hint="if that node's key is lost or stolen, replace it using the mesh's recovery code: "
             "mesh recover"
             if is_leader and target.what == "node"
+            else "to invalidate its earlier writes too, add --since TIME"
+            if target.node is not None and _all_grants(context.node.replica, target)
             else "`mesh status` lists the revoked members",
         )
     return target
+
+
+def _all_grants(replica: Replica, target: Target) -> list[bytes]:
+    assert target.node is not None
+    if target.what == "node":
+        return membership_of(replica.entry_store, target.node, with_revoked=True)
+    return session_grants_of(replica.entry_store, target.node, target.session, with_revoked=True)
 
 
 def _why_nothing_to_revoke(context: Context, target: Target) -> str:

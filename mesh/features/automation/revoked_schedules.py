@@ -44,7 +44,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     extent = (
         extent_of(context, args)
         if context.node.tasks.triggers.schedules()
-        else Extent(set(), set())
+        else Extent(set(), set(), set())
     )
     stated = await _stated_within(context, extent)
     listed = [reference(context.node.replica, item) for item in stated]

@@ -17,6 +17,7 @@ from crdt.hlc import COUNTER_BITS
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
+from mesh.features.agents.principals import node_of
 from mesh.features.agents.worker_versions import last_run_filter
 from mesh.features.index import text as text_index
 from mesh.features.index.items import State, storable, tag
@@ -177,6 +178,7 @@ class Query:
     handler: AnyOf = None
     tenant: str | None = None
     lock: str | None = None
+    by: str | None = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
@@ -459,6 +461,8 @@ def _index_condition(query: Query, kinds: KindRegistry, conditions: list[Predica
     elif stages and Stage.DONE not in stages:
         # An archived task counts as cancelled.
         hint &= TASKS & Where(f"state {'!=' if Stage.CANCELLED in stages else '<'} {State.DONE}")
+    if query.by is not None:
+        hint &= TASKS
     if query.batch is not None:
         hint &= Where("batch = ?", (stored_key(query.batch),))
     others = Where(f"state = {State.OTHER}")
@@ -550,7 +554,8 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
     has_last_run = last_run_filter(context, version=query.worker_version, error=query.error)
     is_of_tenant = None if query.tenant is None else partial(_is_of_tenant, context, query.tenant)
     is_locked = None if query.lock is None else partial(_has_lock, context, query.lock)
-    given = (is_in_stage, is_mine, is_in_batch, has_last_run, is_of_tenant, is_locked)
+    is_by = None if query.by is None else _result_filter(context, query.by)
+    given = (is_in_stage, is_mine, is_in_batch, has_last_run, is_of_tenant, is_locked, is_by)
     tests = [test for test in given if test]
     if not (statuses or names or tests):
         return None
@@ -572,6 +577,17 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
     # The stage of an open task is in memory, so a test of it alone reads no record.
     tests = [has_kind_and_status, *tests] if statuses or names else tests
     return lambda item: all(test(item) for test in tests)
+
+
+def _result_filter(context: Context, member: str) -> ItemFilter:
+    key = node_of(context, member).node
+
+    def is_by_member(item: WorknodeId) -> bool:
+        replica = context.node.replica
+        result = replica.store.task_state(item).result
+        return result is not None and replica.author_of(result.at) == key
+
+    return is_by_member
 
 
 def _is_of_tenant(context: Context, name: str, item: WorknodeId) -> bool:

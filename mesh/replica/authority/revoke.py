@@ -48,7 +48,9 @@ class RevocationPlan:
     lost: tuple[int, ...]
 
 
-def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
+def membership_of(
+    entry_store: EntryStore, author: NodeKey, *, with_revoked: bool = False
+) -> list[bytes]:
     """
     Return the grants to revoke in order to remove the member *author* from the mesh.
 
@@ -58,7 +60,7 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     grants = []
     for issued in entry_store.ledger.grants_held(author):
         is_member = issued.counts and issued.grant is not None and issued.grant.akind == MEMBER
-        if is_member and not entry_store.ledger.cuts_of(issued.id):
+        if is_member and (with_revoked or not entry_store.ledger.cuts_of(issued.id)):
             by = issued.under
             single = by is not None and by.akind == JOIN and by.grant is not None
             uses = by.grant.caveat(CAVEAT_GRANTS) if single and by and by.grant else None
@@ -66,7 +68,9 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     return list(dict.fromkeys(grants))
 
 
-def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
+def session_grants_of(
+    entry_store: EntryStore, author: NodeKey, session: bytes, *, with_revoked: bool = False
+) -> list[bytes]:
     """Return the grants to revoke so that a named session of *author* can no longer write."""
     return [
         issued.id
@@ -75,7 +79,7 @@ def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) 
         and issued.grant is not None
         and issued.header.author == author
         and session_of(issued.grant) == session
-        and not entry_store.ledger.cuts_of(issued.id)
+        and (with_revoked or not entry_store.ledger.cuts_of(issued.id))
     ]
 
 
@@ -104,7 +108,7 @@ def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None)
         for n in table.citing(issued.id):
             tip = (rows[table.authors[n]].auth, rows[table.authors[n]].data)[table.lanes[n]]
             is_lost = issued.id in void or tip is None or table.seqs[n] > tip[0]
-            if is_lost and table.should_apply(n):
+            if is_lost and table.should_apply(n) and n not in table.adopted:
                 lost.append(n)
                 void.add(table.ids[n])
     cutoffs = tuple(

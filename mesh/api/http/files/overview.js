@@ -30,7 +30,7 @@ const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { unknown_outcome: 'Unknown outcome', unread_message: 'Unread message', pruned_reopened: 'Reopened after a pruning', pruned_written: 'Late writes', archived_unseen: 'Archived unseen', erased_written: 'Late writes', outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
+const CAUSES = { unknown_outcome: 'Unknown outcome', unread_message: 'Unread message', revoked_input: 'Revoked result', undone_writes: 'Undone writes', pruned_reopened: 'Reopened after a pruning', pruned_written: 'Late writes', archived_unseen: 'Archived unseen', erased_written: 'Late writes', outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
 /** The causes whose tasks have rows of their own in the inbox. */
 const LISTED = new Set(['question', 'failed', 'blocked', 'conflicting_edits']);
 /** What a review is about, unless it is a delivery or a breakdown. */

@@ -68,6 +68,7 @@ _UNSUPPORTED: Final = {
         "handler",
         "tenant",
         "lock",
+        "by",
         "worker_version",
         "error",
         "brief",

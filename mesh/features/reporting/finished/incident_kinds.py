@@ -171,6 +171,12 @@ INCIDENTS: Final[dict[FlagCode, Incident]] = {
         events=_unknown_calls,
         hint="look up the call that mesh show TASK names; then mesh comment TASK TEXT",
     ),
+    "revoked_input": Incident(
+        "built on a result that a revocation has made invalid",
+        # They need the node, so `incidents` adds them.
+        events=lambda _replica, _task: (),
+        hint="to redo it: mesh reopen TASK; to accept it: mesh comment TASK TEXT",
+    ),
     "unread_message": Incident(
         "ended without reading a message that was sent to its handler",
         events=_unread_messages,

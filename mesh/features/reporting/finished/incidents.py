@@ -2,12 +2,14 @@
 Incidents: ended work that a person should look at.
 
 No state ends one. It counts as handled after a few days, or once a person who has seen it comments
-on the task or archives it, which `responses` records. A changed check affects all later work, and
-a call with an unknown outcome may have moved money, so these two do not expire.
+on the task or archives it, which `responses` records. A changed check affects all later work, a
+call with an unknown outcome may have moved money, and a revocation may concern old work. So these
+three do not expire.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cache
 from heapq import nlargest
 from typing import Final
@@ -24,6 +26,7 @@ from mesh.features.reporting.finished.outcomes import Flag, outcome_of
 from mesh.features.reporting.waiting.unknown_calls import CODE as UNKNOWN_OUTCOME
 from mesh.features.reporting.waiting.unknown_calls import unknown_calls, with_due_calls
 from mesh.features.tasks.goals.rival_plans import built_twice
+from mesh.features.tasks.outcomes.lost_results import doubted_tasks
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
@@ -40,6 +43,7 @@ from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import RESPONSES
 from mesh.worknode.syntax.text import to_json
 
+_REVOKED_INPUT: Final = "revoked_input"
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
 #: While nothing changes, incidents expire in such steps, so an idle node seldom looks at them.
@@ -97,7 +101,7 @@ async def incidents(
         (task, flag)
         for (task, *_), found in known.flags.items()
         for flag in found
-        if flag["code"] != UNKNOWN_OUTCOME
+        if flag["code"] not in {UNKNOWN_OUTCOME, _REVOKED_INPUT}
     ]
     lasting = (
         (task, flag)
@@ -105,7 +109,12 @@ async def incidents(
         for flag in _flags(node, task)
         if flag["code"] == changed_checks.CODE
     )
-    return _unknown_outcomes(node) + recent + [it for it in lasting if it not in recent]
+    return [
+        *_unhandled_of(node, with_due_calls(node), UNKNOWN_OUTCOME),
+        *_unhandled_of(node, doubted_tasks(node), _REVOKED_INPUT),
+        *recent,
+        *(it for it in lasting if it not in recent),
+    ]
 
 
 async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
@@ -164,18 +173,19 @@ def _outside(
     return {task for task, parent in tasks if parent in parents and task != root}
 
 
-def _unknown_outcomes(node: Node) -> list[tuple[WorknodeId, Flag]]:
-    return [
-        (task, flag)
-        for task in with_due_calls(node)
-        for flag in unhandled(node, task)
-        if flag["code"] == UNKNOWN_OUTCOME
-    ]
+def _unhandled_of(
+    node: Node, tasks: Iterable[WorknodeId], code: str
+) -> list[tuple[WorknodeId, Flag]]:
+    return [(it, flag) for it in tasks for flag in unhandled(node, it) if flag["code"] == code]
+
+
+def _is_lasting(node: Node, task: WorknodeId) -> bool:
+    return bool(unknown_calls(node, task)) or task in doubted_tasks(node)
 
 
 def needs_person(node: Node, task: WorknodeId, age_ms: int) -> bool:
     """Whether a task that has last changed *age_ms* ago has an incident that is not handled."""
-    is_listed = age_ms < INCIDENT_MS or bool(unknown_calls(node, task))
+    is_listed = age_ms < INCIDENT_MS or _is_lasting(node, task)
     return is_listed and bool(unhandled(node, task))
 
 
@@ -206,7 +216,7 @@ async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
 def unhandled(node: Node, task: WorknodeId) -> list[Flag]:
     """Return the incidents of a task to which no person has responded."""
     replica = node.replica
-    if not (events := _events(replica, task)) or _older_response_hlc(replica, task) > max(events):
+    if not (events := _events(node, task)) or _older_response_hlc(replica, task) > max(events):
         return []
     responses = [to_json(names) for _, _, names in log(replica, task, NS_COMMENT, RESPONSES)]
     informed = [
@@ -223,8 +233,8 @@ def incident_names(node: Node, task: WorknodeId) -> list[str]:
     row = node.tasks.row(task)
     is_recent = row is not None and row.ended_ms >= node.now().wall_ms - INCIDENT_MS
     is_listed = is_recent or task in changed_checks.unanswered(node.replica)
-    is_listed = is_listed or bool(unknown_calls(node, task))
-    events = _events(node.replica, task) if is_listed else []
+    is_listed = is_listed or _is_lasting(node, task)
+    events = _events(node, task) if is_listed else []
     codes = {flag["code"] for flag in _flags(node, task)} if events else set()
     return sorted({*codes, *(f"{hlc:x}" for hlc in events)}) if codes else []
 
@@ -233,13 +243,15 @@ def _flags(node: Node, task: WorknodeId) -> list[Flag]:
     return [flag for flag in outcome_of(node, task)["flags"] if flag["code"] in INCIDENTS]
 
 
-def _events(replica: Replica, task: WorknodeId) -> list[int]:
+def _events(node: Node, task: WorknodeId) -> list[int]:
     """Return the timestamps of a task's end and of what it missed; none if it has no incident."""
+    replica = node.replica
     completion = history_of(replica.store, task).completion
     if completion is None:
         return list(INCIDENTS[UNKNOWN_OUTCOME].events(replica, task))
     finders = dict.fromkeys(incident.events for incident in INCIDENTS.values())
     events = [hlc for find in finders for hlc in find(replica, task)]
+    events += {it.revoked_hlc for it in doubted_tasks(node).get(task, ())}
     return [completion.hlc, *events] if events else []
 
 

@@ -26,6 +26,7 @@ from mesh.features.reporting.finished.unread_messages import left_unread
 from mesh.features.reporting.waiting.unknown_calls import unknown_calls
 from mesh.features.tasks.goals.judgement import Judgement, judgement_of
 from mesh.features.tasks.goals.rival_plans import built_twice
+from mesh.features.tasks.outcomes.lost_results import doubted_tasks
 from mesh.features.tasks.outcomes.reruns import was_cut_off
 from mesh.features.tasks.steering.instructions import conflicting_fields
 from mesh.features.tasks.steering.step_questions import discarded_yeses, late_answers
@@ -77,6 +78,7 @@ FlagCode = Literal[
     "unknown_outcome",
     "unread_message",
     "conflicting_edits",
+    "revoked_input",
 ]
 
 
@@ -189,6 +191,9 @@ def _decision_flags(node: Node, task_id: WorknodeId) -> Iterator[Flag]:
     yield from step_flags(replica, task_id)
     if calls := ", ".join(ticket.call for ticket in unknown_calls(node, task_id)):
         yield {"code": "unknown_outcome", "message": f"the outcome is unknown: {calls:.600}"}
+    if doubts := doubted_tasks(node).get(task_id):
+        names = ", ".join(dict.fromkeys(short_id(replica, it.origin) for it in doubts))
+        yield {"code": "revoked_input", "message": f"built on a revoked result: {names:.200}"}
     if subtasks := built_twice(replica.store, task_id):
         names = ", ".join(short_id(replica, task) for task in subtasks)
         yield {"code": "built_twice", "message": f"built twice, by rival breakdowns: {names}"}

@@ -19,6 +19,7 @@ from mesh.features.index.tables import Previous
 from mesh.features.landing.records import landing_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.reporting.finished.outcomes import outcome_of
+from mesh.features.tasks.outcomes.lost_results import doubted_tasks
 from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.node.node import Node
 from mesh.worknode.lifecycle.gates import checked_task, lineage
@@ -69,6 +70,8 @@ class PlainTasks:
         if self._generation != self._index.generation or len(self._above) > KNOWN_MAX:
             self._generation = self._index.generation
             self._forget()
+        if task in doubted_tasks(self._node):
+            return None
         if (plain := self._known.get(task)) is not None and plain.is_done == is_done:
             return plain
         if (plain := read_plain(self._node, task, is_done=is_done)) is not None:

@@ -1,4 +1,8 @@
-"""The open tasks of a revoked member. Its earlier writes stay valid, so workers would run them."""
+"""
+The tasks that a revocation concerns, although their own writes stay valid.
+
+Workers would run the open tasks that a revoked member wrote. Done tasks may have used its results.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,7 @@ from mesh.core.errors import Denied
 from mesh.features.access import revocation
 from mesh.features.policy.authorship import texts_of
 from mesh.features.tasks.managing.pause import pause
+from mesh.features.tasks.outcomes.lost_results import built_on
 from mesh.operations.args import RevokeArgs
 from mesh.operations.context import Context
 from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference
@@ -24,9 +29,14 @@ class RevokeResult(revocation.RevokeResult):
 
     tasks: list[WorknodeRef]
     paused: bool
+    #: The done tasks that have built on a result which becomes invalid.
+    built_on: list[WorknodeRef]
 
 
 async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
+    await context.node.settled()
+    users = built_on(context.node, revocation.extent_of(context, args).entries)
+    named = [reference(context.node.replica, task) for task in users]
     result = await revocation.revoke(context, args)
     tasks = await _written_by(
         context, {bytes.fromhex(member["node_id"]) for member in result["out"]}
@@ -35,7 +45,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     for task in tasks if is_paused else ():
         await pause(context, {"now": False, "node": id_text(task)})
     listed = [reference(context.node.replica, task) for task in tasks]
-    return {**result, "tasks": listed, "paused": is_paused}
+    return {**result, "tasks": listed, "paused": is_paused, "built_on": named}
 
 
 def require_removed(result: revocation.RevokeResult) -> None:

@@ -8,6 +8,7 @@ So such ends are recorded on the task, and counted against a limit for each caus
 Finished work:
 
 - `results` stores a short result inline, and a long one as a document below the task.
+- `lost_results` finds the done tasks that have built on a result which was revoked.
 - `change` determines the change that `mesh done` checks against plans and delivers.
 - `early_result` holds an agent's own `mesh done` until its worker has committed the work.
 
