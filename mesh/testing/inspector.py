@@ -18,7 +18,7 @@ from crdt.classes import define, field, frozen
 from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
 from mesh.features.reporting.progress.ready_times import ready_since_ms
-from mesh.features.reporting.waiting.waits import Waits
+from mesh.features.reporting.waiting.waits import LEFT, Waits
 from mesh.features.tasks.batches.mapped_tasks import open_children
 from mesh.features.tasks.outcomes.results import BODY
 from mesh.operations.context import Context
@@ -67,6 +67,7 @@ class _Task:
     Attributes:
         ends: How it has ended on each node while the mesh was not whole.
         waits: Each wait up to its last sighting, by the number of runs before it.
+        left: By the key of a wait and a node: why that node has left the task to another.
         over: The keys of the waits that a node has seen end without a run.
         awaited: While it waits for a message: the number of its runs, and how many messages the
             node of the last one has.
@@ -78,6 +79,7 @@ class _Task:
     apart: Cause = Cause.PARTITION
     ends: dict[str, str] = field(factory=dict)
     waits: dict[int, Wait] = field(factory=dict)
+    left: dict[int, dict[str, str]] = field(factory=dict)
     over: set[int] = field(factory=set)
     awaited: tuple[int, int] | None = None
 
@@ -172,6 +174,9 @@ class Inspector:
         wait = known.waits[len(runs)]
         found = waits.of(task)
         reason = wait.reason if found is None else f"{name} said: {found.wait['message']}"
+        if found is not None and found.subject.endswith(LEFT):
+            known.left.setdefault(len(runs), {})[name] = reason
+            reason = wait.reason
         known.waits[len(runs)] = Wait(wait.began_s, now_s - wait.began_s, reason)
 
     def _cut_off_end(self, name: str, node: Node, task: WorknodeId) -> str | None:
@@ -260,12 +265,16 @@ class Inspector:
 
     def _longest_wait(self, task: str, known: _Task) -> Wait | None:
         runs = self._ledger.runs.get(task, [])
-        waits = [
-            evolve(wait, seconds=runs[number].began_s - wait.began_s)
-            if number < len(runs) and number not in known.over
-            else wait
-            for number, wait in known.waits.items()
-        ]
+        waits = []
+        for number, wait in known.waits.items():
+            run = runs[number] if number < len(runs) else None
+            seconds = wait.seconds
+            if run is not None and number not in known.over:
+                seconds = run.began_s - wait.began_s
+            # If the task has run elsewhere, it has not waited because a node left it alone.
+            left = known.left.get(number, {})
+            reason = left.get(run.node) if run else next(iter(left.values()), None)
+            waits.append(Wait(wait.began_s, seconds, reason or wait.reason))
         return max(waits, key=lambda it: it.seconds, default=None)
 
 

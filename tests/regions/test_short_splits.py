@@ -53,6 +53,8 @@ def test_a_machine_that_stays_alone_finishes_everything_and_no_loop_ends_before(
         scene.m.serve(lambda _: None, under="/Docs", until_empty=True)
         assert not open_tasks(scene, tasks)
         assert 340 < time.time() - began_s < 420
+        waits = scene.cluster.verdict().waited.values()
+        assert all(("is left to" in it.reason) == (it.seconds > 300) for it in waits)
 
 
 @pytest.mark.full

@@ -87,6 +87,8 @@ STALLED_MS: Final = 3 * 3_600_000
 _RESUMING_MS: Final = 3_600_000
 HELD: Final = "held"
 APART: Final = "apart"
+#: Ends the subject of a wait for a machine that has just gone out of reach.
+LEFT: Final = " left"
 CLOCK: Final = "clock"
 TICKETS_LOST: Final = "tickets_lost"
 TENANT_BUDGET: Final = "tenant_budget"
@@ -403,7 +405,7 @@ class Waits:
         if shares is None or (owner := shares.owner(task)) is None:
             return None
         why = f"it {shares.obstacle_for(owner).why}; it is free by {shares.end_of(owner)}"
-        return Found(new_wait(APART, why, "", needs_person=False), f"{owner.hex()} left")
+        return Found(new_wait(APART, why, "", needs_person=False), owner.hex() + LEFT)
 
     @cached_property
     def _absent_shares(self) -> AbsentShares | None:
