@@ -16,7 +16,7 @@ from tests.judging.ledger import read_ledger
 from tests.soak.lab import RELAY, Host, Lab
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
-from tests.soak.service import FOUNDER, REGIONS
+from tests.soak.service import ASYNC, THREADS, FOUNDER, REGIONS
 from tests.soak.workload import Users
 
 #: A fault that is listed twice is drawn twice as often.
@@ -253,17 +253,34 @@ class Nemesis:
 
     # Members.
 
+    async def _lend_threads(self, guest: Host, seconds: int) -> None:
+        """Give a guest a grant on `THREADS`, and wait for its end."""
+        lab = self.lab
+        await lab.founder.mesh("grant", guest.node_id, THREADS, "--role=worker", f"--ttl={seconds}s")
+        # A node gives its tasks back shortly before. The checkers treat that as a revocation.
+        await asyncio.sleep(seconds - 5)
+        with lab.fault("revoke", [guest.name], is_expiry=True):
+            await asyncio.sleep(10)
+
     async def guests(self) -> None:
-        """Let members come, work for a while, and leave or be revoked."""
+        """
+        Let members come, work for a while, and leave or be revoked.
+
+        Every other one is restricted to one folder, and has a grant on the rest that expires.
+        """
         lab = self.lab
         dice = lab.dice("guests")
         guest = lab.hosts["guest"]
+        is_restricted = lab.seed % 2 == 0
         while await lab.pause(dice.uniform(10, 40)):
+            is_restricted = not is_restricted
             guest.node_name = f"guest{next(self._numbers)}"
             is_revoked = dice.random() < 0.5
             with lab.fault("join", [guest.name]):
-                await lab.admit(guest)
-            guest.is_client = not is_revoked
+                await lab.admit(guest, **{"under": ASYNC, "role": "worker"} if is_restricted else {})
+            guest.is_client = not (is_revoked or is_restricted)
+            if is_restricted:
+                await self._lend_threads(guest, dice.randint(15, 30))
             await lab.pause(dice.uniform(50, 110))
             guest.is_client = False
             with lab.fault("revoke" if is_revoked else "leave", [guest.name]):
