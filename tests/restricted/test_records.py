@@ -1,12 +1,17 @@
 """A restricted member's profile, agents, messages, events and alerts lie in its subtree."""
 
+import asyncio
+
 import pytest
 
 import mesh
+from capability.ops import NS_SELF
+from mesh.core.writes import AddToSet
 from mesh.features.events.membranes import _emitted
-from mesh.worknode.resumption.task_messages import task_messages
+from mesh.worknode.resumption.task_messages import READ_MARKS, is_read_for, read_mark, task_messages
 from mesh.worknode.syntax.text import id_bytes, id_text
 from mesh.worknode.system.folders import EVENTS, items_in
+from mesh.worknode.system.node_profile import profile_id
 from tests.restricted.refusals import noting_refusals
 from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
@@ -113,6 +118,62 @@ def test_it_answers_anyone_but_instructs_only_its_own_tasks(site):
 
     assert site.cluster._thread("office").call(told) == [1, 0]
     assert texts(site.office) == ["Done soon"]
+
+
+def test_it_cannot_mark_the_messages_of_others_as_read(site):
+    task = site.office.create("Page", under=INTERNAL).id
+    message = id_bytes(site.office.ask("tell", to=task, text="Use blue")["id"])
+    site.rent.ask("rename", name="rented")
+    site.cluster.converge()
+
+    async def forge(node):
+        profile = profile_id(node.replica.store, node.node_key)
+        mark = read_mark(message, "bob at office")
+        await node.submit([AddToSet(profile, NS_SELF, READ_MARKS, mark)])
+
+    async def is_read(node):
+        return is_read_for(node.replica.store, message, id_bytes(task))
+
+    site.cluster._thread("rent").call(forge)
+    site.cluster.converge()
+
+    assert not site.cluster._thread("office").call(is_read)
+    with site.cluster.connect("office", session="bob") as bob:
+        bob.ask("claim", node=task)
+        assert texts(bob) == ["Use blue"]
+
+
+def test_on_a_bad_day_it_needs_nothing_outside_its_subtree(site):
+    """
+    Other tools' workers have needed wider rights at their start (prefect-helm 307), in background
+    services (dask-kubernetes 916) and at a job's end (brigade 247).
+    """
+
+    @site.app.handler(timeout=5, retries=0)
+    async def page(task, seconds: int) -> None:
+        await task.step("write", asyncio.sleep, seconds)
+        await task.spend(cost=1)
+
+    site.cluster.invite("spare")
+    with noting_refusals() as refusals:
+        site.serve("rent", jobs=4)
+        site.cluster.kill("spare")
+        tasks = [page.submit(site.office, it, under=PUBLIC) for it in (4, 4, 60)]
+        site.sleep(1)
+        site.office.cancel(tasks[0])
+        site.cluster.kill("rent")
+        site.cluster.restart("rent")
+        site.sleep(15)
+        site.cluster.stop("rent")
+        site.serve("rent")
+        site.sleep(110)
+        assert [site.office.show(it).stage for it in tasks] == ["cancelled", "done", "failed"]
+        assert site.office.ask("prune", older_than="2s", yes=True)["items"]
+        site.sleep(5)
+        page.run(site.office, 0, under=PUBLIC)
+
+    assert refusals == []
+    assert [it["node"] for it in site.office.ask("worker_list")] == ["rent"]
 
 
 def test_its_events_concern_only_its_subtree(site):

@@ -16,7 +16,7 @@ from tests.judging.ledger import read_ledger
 from tests.soak.lab import RELAY, Host, Lab
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
-from tests.soak.service import ASYNC, THREADS, FOUNDER, REGIONS
+from tests.soak.service import ASYNC, FOUNDER, REGIONS, THREADS
 from tests.soak.workload import Users
 
 #: A fault that is listed twice is drawn twice as often.
@@ -256,7 +256,9 @@ class Nemesis:
     async def _lend_threads(self, guest: Host, seconds: int) -> None:
         """Give a guest a grant on `THREADS`, and wait for its end."""
         lab = self.lab
-        await lab.founder.mesh("grant", guest.node_id, THREADS, "--role=worker", f"--ttl={seconds}s")
+        await lab.founder.mesh(
+            "grant", guest.node_id, THREADS, "--role=worker", f"--ttl={seconds}s"
+        )
         # A node gives its tasks back shortly before. The checkers treat that as a revocation.
         await asyncio.sleep(seconds - 5)
         with lab.fault("revoke", [guest.name], is_expiry=True):
@@ -277,7 +279,9 @@ class Nemesis:
             guest.node_name = f"guest{next(self._numbers)}"
             is_revoked = dice.random() < 0.5
             with lab.fault("join", [guest.name]):
-                await lab.admit(guest, **{"under": ASYNC, "role": "worker"} if is_restricted else {})
+                await lab.admit(
+                    guest, **{"under": ASYNC, "role": "worker"} if is_restricted else {}
+                )
             guest.is_client = not (is_revoked or is_restricted)
             if is_restricted:
                 await self._lend_threads(guest, dice.randint(15, 30))

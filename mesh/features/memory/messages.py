@@ -282,7 +282,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
         is_mine = message in inherited or not addresses.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
-        is_read = own_name in readers_of(replica.store, message)
+        is_read = own_name in readers_of(replica.store, message, lambda it: it == caller.author)
         if is_mine and not is_read and reader.register(NS_PLAIN, SENDER) != own_name:
             messages.append(message)
     return messages
@@ -329,7 +329,7 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
         "to": [_name(context, message, address) for address in fields.get(RECIPIENTS) or ()],
         "text": fields.get("body") or view["title"],
         "at": view["created"]["at"],
-        "read_by": readers_of(context.node.replica.store, message),
+        "read_by": readers_of(context.node.replica.store, message, lambda _: True),
     }
 
 

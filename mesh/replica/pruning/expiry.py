@@ -26,7 +26,7 @@ from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.outputs import files
 from mesh.worknode.resumption.pruned import needs_review
-from mesh.worknode.resumption.task_messages import RECIPIENTS, readers_of
+from mesh.worknode.resumption.task_messages import RECIPIENTS
 from mesh.worknode.state.record import CLAIMABLE, STUB
 from mesh.worknode.state.store import STATUS, Store
 from mesh.worknode.state.task_state import ENDED
@@ -149,7 +149,7 @@ class Expiry:
             is_to_tasks = bool(addresses) and all(it and is_task(store, it) for it in addresses)
             # Such a message stays as long as its task or its alert.
             is_part = is_to_tasks or kind_of(store, above[0]) == "alert"
-            return is_part or fields.register(*STATUS) == "read" or bool(readers_of(store, item))
+            return is_part or fields.register(*STATUS) == "read"
         if kind == "process":
             return is_firing(self.replica, item) and fields.register(NS_SELF, "status") == "stopped"
         return kind == "report" and scope_of_folder(store, above[0], EVENTS) is not None

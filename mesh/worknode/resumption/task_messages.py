@@ -6,16 +6,17 @@ A reader that may not write a message marks it as read in its node's profile.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF
 from crdt.cells import SET, CellKey, DotCell
 from mesh.worknode.state.store import Store, Told
 from mesh.worknode.syntax.text import id_bytes, id_text
 from mesh.worknode.system.folders import folder_id, folders_named, is_created_in, scope_of_folder
 from mesh.worknode.system.node_profile import FOLDER as AGENTS
+from mesh.worknode.system.node_profile import machine_of
 
 #: The name of the system folder.
 FOLDER: Final = "messages"
@@ -63,10 +64,23 @@ def read_marks(store: Store, profile: WorknodeId) -> Iterator[tuple[WorknodeId, 
             yield message, reader
 
 
-def readers_of(store: Store, message: WorknodeId) -> list[str]:
-    """Return the names of those who have read a message, sorted."""
-    marked = _told(store).readers.get(message, ())
+def readers_of(store: Store, message: WorknodeId, counts: Callable[[NodeKey], bool]) -> list[str]:
+    """
+    Return the names of those who have read a message, sorted.
+
+    A profile can mark any message in any name, so only the machines that *counts* are believed.
+    """
+    marked = (name for machine, name in _told(store).readers.get(message, ()) if counts(machine))
     return sorted({*marked, *_texts(store, message, (NS_PLAIN, READ_BY, SET))})
+
+
+def is_read_for(store: Store, message: WorknodeId, task: WorknodeId) -> bool:
+    """Whether a message has been read by someone who may work on *task*."""
+
+    def works_there(machine: NodeKey) -> bool:
+        return any(is_created_in(store, task, it) for it in store.scopes.by_holder.get(machine, ()))
+
+    return bool(readers_of(store, message, works_there))
 
 
 def _told(store: Store) -> Told:
@@ -81,8 +95,9 @@ def _told(store: Store) -> Told:
             for recipient in _recipients(store, message):
                 told.by_recipient.setdefault(recipient, set()).add(message)
         for profile in _within(store, AGENTS, told.changed):
-            for message, reader in read_marks(store, profile):
-                told.readers.setdefault(message, set()).add(reader)
+            if machine := machine_of(store, profile):
+                for message, reader in read_marks(store, profile):
+                    told.readers.setdefault(message, set()).add((machine, reader))
         told.changed.clear()
     return told
 

@@ -84,8 +84,8 @@ class Told(NamedTuple):
 
     changed: set[WorknodeId]
     by_recipient: dict[WorknodeId, set[WorknodeId]]
-    #: By message, the readers that profiles name.
-    readers: dict[WorknodeId, set[str]]
+    #: By message, the readers that profiles name, each with its machine.
+    readers: dict[WorknodeId, set[tuple[NodeKey, str]]]
 
 
 class Finder(Protocol):

@@ -33,7 +33,7 @@ from mesh.features.policy.edits import (
 from mesh.replica.replica import Replica
 from mesh.worknode.lookup.reading import log, read_fields
 from mesh.worknode.outputs.files import ADDED
-from mesh.worknode.resumption.task_messages import readers_of, task_messages
+from mesh.worknode.resumption.task_messages import is_read_for, task_messages
 from mesh.worknode.state.record import Worknode
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.syntax.text import Json, to_json
@@ -124,7 +124,7 @@ def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
                 str(body.value),
                 is_now=mark.get("is_now") is True,
                 was_open=mark.get("was_open") is True,
-                is_read=bool(readers_of(replica.store, message)),
+                is_read=is_read_for(replica.store, message, task),
                 is_inherited=message in inherited,
             )
 
