@@ -14,6 +14,8 @@ gets the stored replies, and takes the same way.
 | `langchain_callbacks` | The meter of LangChain's models, for `langchain` and `langgraph` |
 | `langchain_usage` | The usage that LangChain's clients drop from a stream |
 | `pydantic_ai_emitting` | The option `emit` for PydanticAI |
+| `pydantic_ai_clients` | The event loop of a shared model, and the cost that PydanticAI drops |
+| `shared_loop` | The event loop in which synchronous handlers make their requests |
 | `agent_run` | The names of a run's steps, and how they are called |
 | `replies` | The items that the option `emit` makes of a model's reply |
 | `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |

@@ -35,6 +35,7 @@ from mesh.api.sdk.journal import Journal
 from mesh.integrations.agent_run import (
     UNNAMED,
     AgentRun,
+    current_steps,
     error_for_handler,
     has_task,
     mark_as_providers,
@@ -43,7 +44,6 @@ from mesh.integrations.agent_run import (
     request_name,
     setting,
     tool_name,
-    warn_once,
 )
 from mesh.integrations.attributes import fitted_to_step
 from mesh.integrations.langchain_callbacks import Account, Meter
@@ -350,9 +350,10 @@ class _Listener(BaseCallbackHandler):
         namespace = metadata.get("langgraph_checkpoint_ns")
         events = _EVENTS.get()
         if events is not None and events.tool and namespace not in {None, events.namespace}:
-            warn_once(
+            current_steps().checks.ask_after_step(
                 f"tool {events.tool!r} runs a sub-agent whose requests and tools are not stored, "
-                f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"
+                "so an interrupted sub-agent repeats them",
+                f"give it MeshMiddleware too, or {_USE_DURABLE}",
             )
 
     def on_chain_start(self, serialized: Any, inputs: Any, **_: Any) -> None:  # noqa: ARG002

@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent import futures
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
@@ -22,6 +24,7 @@ import anyio.to_thread
 
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Stopped, log_warning
+from mesh.api.sdk.process.pools import has_parent_with_runs
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.runs.handler_context import HANDLING
@@ -32,6 +35,7 @@ from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
 #: If the event loop accepts no call from a thread for this long, an async handler is probably
 #: blocking the event loop while it waits for that thread. A guess.
 BLOCKED_LOOP_S: Final = 20.0
+_IS_OUTSIDE: Final = ContextVar("mesh outside tasks", default=False)
 
 
 def current_task() -> Any:
@@ -65,9 +69,48 @@ def asynchronous(task: ClaimedTask) -> Task:
     return task if isinstance(task, Task) else _TwinInSessionsLoop(task)
 
 
+@contextmanager
+def outside_tasks() -> Iterator[None]:
+    """
+    Say that the code in this block works for no task, as a web server's thread does.
+
+    While its program is running a task, a step or a durable agent in another thread or in a pool's
+    process is refused otherwise. In this block, it is a plain call, which no budget counts.
+    """
+    token = _IS_OUTSIDE.set(True)
+    try:
+        yield
+    finally:
+        _IS_OUTSIDE.reset(token)
+
+
 def is_any_task_running() -> bool:
-    """Whether a handler or block is running anywhere in this process."""
-    return bool(RUNNING)
+    """Whether code without a task could be working for one, of this process or of its parent."""
+    return not _IS_OUTSIDE.get() and (bool(RUNNING) or has_parent_with_runs())
+
+
+def lost_context(*, any_thread: bool = False) -> str | None:
+    """
+    Return what is wrong and what to do, if code without a task has probably lost its context.
+
+    An async task inherits its context, so the main thread and a session's event loop are above
+    suspicion, except with *any_thread*.
+    """
+    if not is_any_task_running():
+        return None
+    other = "or `with mesh.outside_tasks()` if it works for no task"
+    if not RUNNING:
+        return (
+            "in a pool's process, so it would be neither stored nor counted; call it in the "
+            f"handler, and use the pool inside it, {other}"
+        )
+    unsuspected = {threading.main_thread(), *(run.loop_thread for run in RUNNING.copy())}
+    if threading.current_thread() in unsuspected and not any_thread:
+        return None
+    return (
+        "in a thread that belongs to no task, so it would be neither stored nor counted; use "
+        f"pool.submit(contextvars.copy_context().run, function, …), {other}"
+    )
 
 
 def can_block(task: ClaimedTask) -> bool:

@@ -35,7 +35,7 @@ _LABELS: Final = ("agent", "agent_session", "model", "stopped")
 _CORRECTIONS: Final = "_usage_corrections"
 #: Marks a correction that sets lower bounds, so that it cannot hide a later report.
 _ONLY_RAISES: Final = "only_raises"
-_FLAGS: Final = ("no_verdict", "is_partial", "is_overage", "is_unserved")
+_FLAGS: Final = ("no_verdict", "is_partial", "is_overage", "is_unserved", "is_doubtful")
 
 
 class Usage(TypedDict):
@@ -158,6 +158,8 @@ class Reported:
     is_overage: bool = False
     #: Whether the provider's outage ended the run before any answer.
     is_unserved: bool = False
+    #: Whether its estimate has included a stated cost that is too high to be dollars.
+    is_doubtful: bool = False
 
     @property
     def tokens(self) -> int | None:

@@ -365,7 +365,7 @@ def test_a_deployment_may_change_the_instructions_and_the_client(framework, desk
     assert_one_refund(desk)
 
 
-def test_outside_a_task_nothing_changes_but_a_lost_task_is_named(framework, desk):
+def test_outside_a_task_nothing_changes_but_a_lost_task_is_refused(framework, desk):
     agent = framework(*desk.sync_tools())
     prompt = plan([call("look_up", order=1)])
     warn_once.cache_clear()
@@ -375,9 +375,9 @@ def test_outside_a_task_nothing_changes_but_a_lost_task_is_named(framework, desk
 
     def in_pool(task):
         with ThreadPoolExecutor() as pool:
+            pool.submit(mesh.outside_tasks()(agent.run_sync), prompt).result()
             return pool.submit(agent.run_sync, prompt).result()
 
     desk.task = None
-    assert (desk.run(in_pool).stage, cost_of(desk.m, desk.swarm)) == ("done", cost)
-    (warning,) = desk.warnings()
-    assert "outside any task" in warning and "copy_context" in warning
+    assert "copy_context" in desk.failure(in_pool)
+    assert (desk.look_ups, cost_of(desk.m, desk.swarm)) == ([1, 1, 1], cost)

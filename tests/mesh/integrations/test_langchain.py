@@ -222,9 +222,10 @@ def test_a_budget_stops_a_sub_agent_midway_and_flags_the_task(desk, entry):
     desk.m.set_budget(desk.swarm, cost=0.1, hard=True)
     desk.run(handler)
     assert 1 < desk.model.paid < 6
-    assert "runs a sub-agent" in desk.warnings()[0] and "durable(agent)" in desk.warnings()[0]
     desk.m.set_budget(desk.swarm, cost=100, hard=True)
     shown = desk.run(handler)
+    objection = (desk.questions if desk.replay else desk.warnings())[0]
+    assert "runs a sub-agent" in objection and "durable(agent)" in objection
     assert (shown.stage, [it["code"] for it in shown["flags"]]) == ("done", ["steps_mixed"])
     assert cost_of(desk.m, desk.swarm) == pytest.approx(desk.model.bill.usd, rel=0.01)
 

@@ -1,6 +1,5 @@
 """What only PydanticAI has."""
 
-import asyncio
 import os
 import subprocess
 import sys
@@ -8,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.integrations.agent_run import warn_once
 from tests.cli.machine import ROOT
 from tests.mesh.integrations.desk import results
 from tests.mesh.integrations.frameworks import PydanticAi
@@ -91,24 +89,6 @@ def test_a_tool_that_changes_its_deps_is_refused(desk):
 
     objection = desk.objection(lambda _: PydanticAi(note).run(plan([call("note")]), deps=[]))
     assert "has changed its agent's list" in objection
-
-
-def test_a_model_object_in_two_threads_gets_a_warning(desk):
-    from pydantic_ai import Agent
-    from pydantic_ai.models import infer_model
-
-    from mesh.integrations.pydantic_ai import MeshDurability
-
-    warn_once.cache_clear()
-    agent = Agent(infer_model("openai:gpt-4o"), capabilities=[MeshDurability()])
-
-    async def handler(task):
-        await agent.run(plan())
-        task.result = desk.warnings()
-        await asyncio.to_thread(asyncio.run, agent.run(plan()))
-
-    assert desk.m.result(desk.run(handler)) == []
-    assert "one model object in several threads" in desk.warnings()[0]
 
 
 def test_a_toolset_for_one_run_is_refused_before_any_request(desk):

@@ -23,7 +23,7 @@ import anyio
 from attrs import evolve
 
 from crdt.classes import frozen
-from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
+from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running, lost_context
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
 from mesh.api.sdk.raised.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
@@ -228,12 +228,8 @@ def _task_for(name: str, *, is_async: bool) -> Any:
     """Return the calling code's task in the form that the step needs; None outside any task."""
     task = current_task()
     if task is None:
-        if is_any_task_running() and isinstance(task_or_thread(), threading.Thread):
-            raise Fail(
-                f"step {name} was called in a thread that belongs to no task, so it would not be "
-                "stored; use pool.submit(contextvars.copy_context().run, function, …), or "
-                f"{name}.__wrapped__ for a plain call"
-            )
+        if where := lost_context(any_thread=isinstance(task_or_thread(), threading.Thread)):
+            raise Fail(f"step {name} was called {where}; {name}.__wrapped__ is a plain call")
         return None
     if is_async:
         return asynchronous(task)

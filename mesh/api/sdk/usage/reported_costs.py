@@ -24,6 +24,8 @@ _REQUEST_USD_MAX: Final = 10.0
 _TOKEN_USD_MAX: Final = 0.001
 #: Where an integration puts a cost that its framework has read, among a response's details.
 REPORTED_COST: Final = "reported_cost"
+#: The members of a usage that say something about its cost.
+COST_NAMES: Final = ("cost", "cost_details", "cost_in_usd_ticks", "is_byok")
 
 
 def reported_usd(response: Any, tokens: float) -> float | None:
@@ -50,8 +52,11 @@ def _stated_in(usage: Any, tokens: float) -> float | None:
     cost = member(usage, "cost")
     usd = _amount(member(cost, "total_cost") or cost)
     is_byok = member(usage, "is_byok")
+    upstream = _amount(member(member(usage, "cost_details"), "upstream_inference_cost"))
+    # `ChatOpenRouter` drops the flag. A cost below the host's own can only be a fee.
+    if is_byok is None and usd is not None and upstream is not None and upstream > usd:
+        is_byok = True
     if usd is not None and is_byok:
-        upstream = _amount(member(member(usage, "cost_details"), "upstream_inference_cost"))
         return None if upstream is None else usd + upstream
     is_bare = is_byok is None and _amount(cost) is not None
     if usd is not None and is_bare and usd > _REQUEST_USD_MAX + tokens * _TOKEN_USD_MAX:

@@ -84,6 +84,7 @@ class Call(NamedTuple):
         omissions: What the provider charges for, but `amounts` and `units` leave out.
         unread: The response's fields with a count that nothing here reads.
         cost: What the response states as its cost, in US dollars. It then needs no price.
+        doubtful_cost: A stated cost that is too high to be dollars, or 0.
     """
 
     model: str
@@ -95,6 +96,7 @@ class Call(NamedTuple):
     omissions: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
     cost: float | None = None
+    doubtful_cost: float = 0
 
 
 def has_usage(value: object) -> bool:
@@ -200,9 +202,8 @@ def _call(response: Any, model: str, provider: str) -> Call:
     unread = _unread_in_usage(usage, response, reading.hosts_names)
     if given is not None:
         unread = chain((f"usage.{path}" for path in unread), _unread_beside_usage(response))
-    if reported_usd(response, math.inf) is not None:
-        unread = chain(unread, ["cost, which is too high to be dollars"])
     return call._replace(
+        doubtful_cost=reported_usd(response, math.inf) or 0,
         units=units,
         context=_price_context(response, details, usage),
         omissions=_omissions(response),
@@ -216,6 +217,7 @@ def _guessed_call(response: Any, usage: Any, call: Call) -> Call:
     amounts = {"output_tokens": highest} if highest else {}
     if (cost := reported_usd(response, highest)) is not None:
         return call._replace(amounts=amounts, cost=cost)
+    call = call._replace(doubtful_cost=reported_usd(response, math.inf) or 0)
     kind = type(response).__name__
     if highest:
         doubt = f"the usage of a {kind} has an unknown format"

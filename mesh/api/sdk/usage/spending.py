@@ -87,7 +87,9 @@ class Spending:
                 )
             amounts = {name: min(count, COUNT_MAX) for name, count in call.amounts.items()}
             if call.cost is None:
-                self.add(call.model, amounts | _surcharge(call), call.provider)
+                # A program that names the host has said how its tokens are priced.
+                doubts = {} if provider else _doubts(call)
+                self.add(call.model, amounts | _surcharge(call) | doubts, call.provider)
             else:
                 self._sum_up(
                     call.model, call.provider, {**amounts, "cost": min(call.cost, USD_MAX)}
@@ -131,6 +133,8 @@ class Spending:
             given["surcharge"] = given.get("surcharge", 0) + fee
         totals = self._parts.setdefault((tariff, "cost" in given), {})
         totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
+        if totals.get("doubtful_cost", 0) > USD_MAX:
+            totals["doubtful_cost"] = USD_MAX
 
 
 def _full_name(model: str, provider: str) -> str:
@@ -144,6 +148,16 @@ def _request_fee_usd(full_name: str) -> float:
     from mesh.features.agents.prices import request_fee_usd  # noqa: PLC0415 - slow to import
 
     return request_fee_usd(full_name)
+
+
+def _doubts(call: Call) -> dict[str, float]:
+    if not call.doubtful_cost or call.model in free_models():
+        return {}
+    _warn_once(
+        "a response states a cost, which is too high to be dollars",
+        ", so only a hard budget counts it; if it is in another unit, pass `provider`",
+    )
+    return {"doubtful_cost": min(call.doubtful_cost, USD_MAX)}
 
 
 def _surcharge(call: Call) -> dict[str, float]:

@@ -21,6 +21,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.questions import answer_hint, questions_of
 from mesh.features.budgets.budgets import reported_fraction, share_view, warning_of
+from mesh.features.budgets.charges import doubtful_task
 from mesh.features.budgets.spending import Spending, hard_budgets, notable_spending, spending_on
 from mesh.features.landing.presence import presences
 from mesh.features.landing.records import target_of
@@ -212,6 +213,7 @@ class Waits:
         self._file_away = cache(partial(file_away, context))
         self._rates = ReachedRates(context)
         self._reserves = Reserves(context.node)
+        self._doubtful_tasks: dict[WorknodeId, WorknodeId | None] = {}
         self._absences = absences(context.node)
         self._remedy = cache(partial(remedy, context))
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
@@ -466,6 +468,15 @@ class Waits:
         for share in spending.shares if spending.share < 1 else ():
             view = share_view(self._context, spending.budget, share)
             hint = f"{view['name']} has a share: {view['hint']}; or {hint}"
+        if spending.subtree not in self._doubtful_tasks:
+            self._doubtful_tasks[spending.subtree] = doubtful_task(self._context.node, spending)
+        if (task := self._doubtful_tasks[spending.subtree]) and self._context.can_see(task):
+            short = short_id(self._replica, task)
+            hint = (
+                f"task {short} has a stated cost that looks too high to be dollars; check your "
+                f"bill, and if it is wrong: mesh usage correct {short} --cost USD, and pass "
+                f"`provider` to task.spend or your agent's integration; otherwise {hint}"
+            )
         return hint
 
     def _why_untaken(self, task: WorknodeId) -> Untaken | None:
