@@ -96,7 +96,11 @@ def urgent_task() -> tuple[float, float]:
 
 
 def _cut_off(it: Service) -> list[str]:
-    """Cut the other host off while it runs four tasks. Return those."""
+    """
+    Cut the other host off while it runs four tasks, and return those.
+
+    The tasks that follow are urgent, so that only the budget can hold them back.
+    """
     it.serve("other", 4)
     it.wait_s(it.submit(1, 0.15, 8))
     running = it.submit(4, 0.15, 8)
@@ -110,14 +114,14 @@ def _cut_off(it: Service) -> list[str]:
 def laptop_goes_offline() -> tuple[float, float]:
     with service(1.4, "other") as it:
         running = _cut_off(it)
-        return it.wait_s([*running, *it.submit(3, 0.15, 8)]), it.paid_usd
+        return it.wait_s([*running, *it.submit(3, 0.15, 8, priority=0)]), it.paid_usd
 
 
 def host_loses_power() -> tuple[float, float]:
     with service(1.4, "other") as it:
         _cut_off(it)
         it.cluster.kill("other")
-        return it.wait_s(it.submit(6, 0.15, 8)), it.paid_usd
+        return it.wait_s(it.submit(6, 0.15, 8, priority=0)), it.paid_usd
 
 
 def main() -> None:

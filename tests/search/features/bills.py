@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import mesh
+from tests.judging.ledger import Ledger
 from tests.search.features import Feature, event_of
 from tests.search.layout import FAULTS, FOUNDER
 
@@ -107,7 +108,10 @@ class Bills(Feature):
     def program(self, host):
         async def serve(session):
             app, handlers = self._app()
-            _Clerk(self.world.ledger.stamped(host=host), self._runs, handlers).implement()
+            ledger = Ledger(self.world.ledger.folder, time.time).stamped(host=host)
+            # The world's end unwinds a killed host's handlers, which is no part of the scenario.
+            self.world.stack.callback(ledger.close)
+            _Clerk(ledger, self._runs, handlers).implement()
             await app.serve(session, jobs=self.settings["jobs"][host])
 
         return serve
