@@ -1,4 +1,9 @@
-"""A run starts only if it and the running ones can finish within their hard budgets."""
+"""
+A run starts only if it and the running ones can finish within their hard budgets.
+
+Another tool has kept the reserves of cancelled requests (litellm 30522), reserved nothing without
+an estimate (35524), and filled a budget with worst cases (38647).
+"""
 
 import asyncio
 import time
@@ -185,6 +190,55 @@ def test_a_run_that_waits_for_another_task_gives_its_reserve_up(shop, monkeypatc
     waiter.submit_many(shop.m, [None] * 4)
     shop.serve(jobs=8)
     shop.until(lambda: len(desk.done) == 4, 40)
+
+
+@pytest.mark.parametrize("end", ["cancel", "timeout", "deploy", "kill"])
+def test_no_reserve_outlasts_its_run(shop, end):
+    desk = Desk(shop, cost=1)
+
+    @shop.app.handler(timeout=5 if end == "timeout" else None, retries=0)
+    async def hang(task: mesh.Task) -> None:
+        await asyncio.sleep(1_000 if task.attempt == 1 else 0)
+
+    hanging = hang.submit_many(shop.m, [None] * 4)
+    desk.order(0.1)
+    shop.serve(jobs=8, grace=0)
+    assert not desk.paid
+    if end == "cancel":
+        for task in hanging:
+            shop.m.cancel(task)
+    elif end == "deploy":
+        shop.cluster.stop("a")
+        shop.serve(jobs=8)
+    elif end == "kill":
+        shop.cluster.kill("a")
+        shop.cluster.restart("a")
+    shop.until(lambda: desk.done, 20)
+
+
+def test_a_limit_on_tokens_needs_room_too(shop):
+    @shop.app.handler
+    async def answer(task: mesh.Task) -> None:
+        for _ in range(3):
+            requests.append(task.id)
+            await asyncio.sleep(1)
+            await task.spend(cost=0.001, output_tokens=600)
+
+    requests = []
+    shop.m.set_budget(shop.app.swarm(shop.m), cost=100, tokens=10_000)
+    tasks = answer.submit_many(shop.m, [None] * 8)
+    shop.serve(jobs=8)
+    shop.sleep(12)
+    assert ([shop.stage(it) for it in tasks].count("done"), len(requests)) == (5, 15)
+
+
+def test_the_claims_of_people_and_commands_reserve_nothing(shop):
+    project = shop.m.create("Code", kind="project")
+    shop.m.set_budget(project, cost=1)
+    *claimed, last = [shop.m.create("Fix", under=project) for _ in range(7)]
+    for task in claimed:
+        shop.m.ask("claim", node=task)
+    assert shop.m.show(last)["wait"] is None
 
 
 def test_the_claims_below_each_budget_equal_a_fresh_count(shop, monkeypatch):

@@ -183,6 +183,10 @@ class Server:
     async def _begin_grace(self) -> None:
         for scope in self._takers:
             scope.cancel()
+        # A step that the end of the grace cuts off is paid for again. Docker kills the process even
+        # earlier, after ten seconds.
+        for run in self._runs:
+            run.is_draining = True
         await self._linger.end()
         if self._grace_s and self._runs:
             log_warning(
@@ -191,10 +195,7 @@ class Server:
             )
         self._loop.show_grace_begun()
         self._scope.deadline = anyio.current_time() + self._grace_s
-        # A step that the end of the grace cuts off is paid for again. Docker kills the process even
-        # earlier, after ten seconds.
         for run in self._runs:
-            run.is_draining = True
             run.steps_until_s = anyio.current_time() + self._grace_s / 2
 
     def _note_held_jobs(self) -> None:

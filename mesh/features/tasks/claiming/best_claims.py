@@ -395,7 +395,7 @@ def _may_begin(context: Context, task: WorknodeId, task_filter: TaskFilter) -> b
         return False
     if task_filter.is_loop and holds_back(node, awaited_hiccup(node), task):
         return False
-    if task_filter.is_pythons and Reserves(node).lack(task):
+    if task_filter.is_pythons and Reserves(node, is_for_loop=True).lack(task):
         return False
     return limit_error(context, task) is None
 

@@ -24,7 +24,7 @@ from mesh.features.agents.usage import counted_runs
 from mesh.features.budgets.budget_shares import is_near
 from mesh.features.budgets.run_costs import Expected, RunCosts, Use, handler_for
 from mesh.features.budgets.running_totals import RunningTotals
-from mesh.features.budgets.spending import Spending, hard_spending, spending_on
+from mesh.features.budgets.spending import Spending, hard_spending, one_reading, spending_on
 from mesh.features.tasks.batches.mapped_tasks import open_children_on
 from mesh.features.tasks.steering.instructions import is_handlers
 from mesh.node.node import Node
@@ -105,10 +105,12 @@ class Reserves:
 
     Attributes:
         leaving: A running task that is to count as ended.
+        is_for_loop: Whether a Python loop asks, so that the task's handler is sure to be one.
     """
 
     node: Node
     leaving: WorknodeId | None = None
+    is_for_loop: bool = field(default=False, kw_only=True)
     _reserves: dict[tuple[WorknodeId, WorknodeId], tuple[float, bool]] = field(factory=dict)
     _first: dict[WorknodeId, WorknodeId | None] = field(factory=dict)
     _visited: set[WorknodeId] = field(factory=set)
@@ -161,11 +163,12 @@ class Reserves:
 
     def _common_lack(self, tasks: Iterable[WorknodeId], budgets: set[WorknodeId]) -> Lack | None:
         lacks = []
-        for task in tasks:
-            lack = self.lasting_lack(task)
-            if lack is None or lack.spending.subtree not in budgets:
-                return None
-            lacks.append(lack)
+        with one_reading():
+            for task in tasks:
+                lack = self.lasting_lack(task)
+                if lack is None or lack.spending.subtree not in budgets:
+                    return None
+                lacks.append(lack)
         return min(lacks, key=lambda it: it.needed, default=None)
 
     def _ready(self, tasks: Iterable[WorknodeId]) -> list[WorknodeId]:
@@ -258,7 +261,7 @@ class Reserves:
                 self._reserves[key] = self._reserve(other, spending)
             reserve, is_pythons = self._reserves[key]
             # A loop is marked as one only after its first claims.
-            if is_pythons or handler_for(store, other) == handler:
+            if is_pythons or (self.is_for_loop and handler_for(store, other) == handler):
                 yield reserve
 
     def _reserve(self, task: WorknodeId, spending: Spending) -> tuple[float, bool]:
