@@ -71,6 +71,8 @@ class AbsentShares:
     def of(cls, context: Context) -> AbsentShares | None:
         """Return None if no machine is awaited."""
         node = context.node
+        if not node.beats.heard:
+            return None
         shares = node.services.get(Claimants).shares(node.replica, node.beats, node.now())
         if shares is None:
             return None
