@@ -156,7 +156,7 @@ class Inspector:
         )
         was_receiving = known.awaited is not None
         known.awaited = (len(runs), len(messages_of(node.replica, task))) if is_receiving else None
-        if not self._ledger.is_whole and (cut_off := self._cut_off_end(name, node, task)):
+        if self._ledger.faults and (cut_off := self._cut_off_end(name, node, task)):
             self._note_cut_off(known, len(runs), cut_off)
             return
         if stage not in _REASONS or any(run.ended_s == math.inf for run in runs):
