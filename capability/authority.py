@@ -21,9 +21,11 @@ from capability.bodies import (
     CAVEAT_GRANTS,
     CAVEAT_ISSUE_BEFORE,
     CAVEAT_OPS,
+    CAVEAT_RUNS,
     CAVEAT_SEQ,
     CAVEAT_SESSION,
     MEMBER,
+    RUNS_ONLY,
     SESSION,
     Grant,
 )
@@ -73,6 +75,11 @@ class Authority:
         """The number of grants in this grant chain; 0 for a root key."""
         return len(self.chain)
 
+    @property
+    def runs_only(self) -> bool:
+        """Whether it is limited to what runs write. `denies` leaves that test to its caller."""
+        return RUNS_ONLY in self.caveats
+
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
         Return the caveat that forbids a write, or None. Cost: O(caveats).
@@ -91,6 +98,7 @@ class Authority:
             CAVEAT_SEQ: seq,
             CAVEAT_DEPTH: self.rank,
             CAVEAT_SESSION: session,
+            CAVEAT_RUNS: RUNS_ONLY[1],
         }
         for key, value in self.caveats:
             if not _satisfies(key, value, actual[key]):
@@ -108,6 +116,8 @@ def _is_well_formed(key: int, value: Value) -> bool:
     """Whether a caveat is of a known type and has a well-formed value."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
+    if key == CAVEAT_RUNS:
+        return type(value) is int and (key, value) == RUNS_ONLY
     if key == CAVEAT_SESSION:
         return isinstance(value, bytes) and len(value) == WORKNODE_BYTES
     if key in (CAVEAT_OPS, CAVEAT_FIELDS):

@@ -69,6 +69,9 @@ CAVEAT_SESSION: Final = 8
 CAVEAT_CHILD_PERMS: Final = 9
 CAVEAT_GRANTS: Final = 10
 CAVEAT_ISSUE_BEFORE: Final = 11
+CAVEAT_RUNS: Final = 12
+#: The caveat of the role `runner`. Its value is the version of the rule.
+RUNS_ONLY: Final = (CAVEAT_RUNS, 1)
 
 #: Keys of the limits in a genesis. Absent ones default to the values in `capability.limits`.
 LIMIT_AUTHORITY_SEQ: Final = 1

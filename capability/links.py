@@ -147,6 +147,7 @@ class Links:
         "_ranks",
         "acts",
         "genesis",
+        "has_runners",
         "root",
         "roots",
         "scopes",
@@ -154,6 +155,8 @@ class Links:
 
     def __init__(self, mesh_id: bytes) -> None:
         self.genesis: Genesis | None = None
+        #: Whether any grant has ever had the caveat `RUNS_ONLY`.
+        self.has_runners = False
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()
         self.scopes = MemberScopes(root_worknode(mesh_id))
@@ -289,6 +292,7 @@ class Links:
             else:
                 act.confers = result
                 self.scopes.note(result)
+                self.has_runners |= result.runs_only
                 self._ranks.setdefault(result.audience, set()).add(result.rank)
                 note_above(self._above.setdefault(result.audience, {}), result)
                 if result.akind == JOIN:

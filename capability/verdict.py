@@ -76,6 +76,7 @@ class Reason(StrEnum):
     CAVEAT_CHILD_PERMS = "caveat 9 denies"
     CAVEAT_GRANTS = "caveat 10 denies"
     CAVEAT_ISSUE_BEFORE = "caveat 11 denies"
+    CAVEAT_RUNS = "caveat 12 denies"
     CAVEAT_UNKNOWN = "an unknown caveat denies"
 
 

@@ -23,7 +23,7 @@ from mesh.core.effects import Disconnect, Effect, Log, Send
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.core.ports import Peer
-from mesh.engine.hello import is_member, why_not_member
+from mesh.engine.hello import is_member, why_not_member, why_too_old
 from mesh.engine.status import LinkState
 from mesh.gossip.broadcast import batches
 from mesh.gossip.limits import (
@@ -183,9 +183,9 @@ def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[byt
 
 def former_members(
     links: Mapping[int, LinkState], replica: Replica, settled: Collection[LaneKey], now: Now
-) -> list[tuple[int, str]]:
+) -> list[tuple[int, GoodbyeCode, str]]:
     """
-    Return the links whose peer is no longer a member, with the reason, ascending.
+    Return the links whose peer is no longer a member or is too old, with the reason, ascending.
 
     No event marks a grant's expiry, so each link is checked every `REPAIR_INTERVAL_MS`. All links
     are checked at once after a revocation, or if an authority lane is among *settled*, the lanes
@@ -200,5 +200,7 @@ def former_members(
         if state.hello is not None and (is_due or check_all):
             state.next_check_ms = now.mono_ms + REPAIR_INTERVAL_MS
             if reason := why_not_member(state.hello, replica, state.peer, now):
-                links_to_close.append((link, reason))
+                links_to_close.append((link, GoodbyeCode.NOT_A_MEMBER, reason))
+            elif reason := why_too_old(state.hello, replica):
+                links_to_close.append((link, GoodbyeCode.VERSION, reason))
     return sorted(links_to_close)

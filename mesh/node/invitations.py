@@ -80,6 +80,7 @@ async def issue_ticket(
             (CAVEAT_CHILD_PERMS, perms & ~WITHHELD if is_reusable else perms),
             (CAVEAT_GRANTS, 0 if is_reusable else 1),
             (CAVEAT_ISSUE_BEFORE, terms.before_ms),
+            *terms.caveats,
         ),
         label=terms.label,
     )

@@ -28,6 +28,7 @@ _GUARDS: Final[tuple[str, ...]] = (
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.protected_effects:check",
+    "mesh.features.policy.runners:check",
     "mesh.features.policy.tenants:check",
     "mesh.features.splits.majority_setting:check",
     "mesh.features.policy.declarations:check",

@@ -145,6 +145,8 @@ def _caveat(key: int, value: object) -> str:
 
     A caveat that this version does not know makes the grant allow nothing, and is shown as such.
     """
+    if (key, value) == bodies.RUNS_ONLY:
+        return "only what a task's run stores"
     name = _CAVEATS.get(key)
     if name is None:
         return f"unknown restriction {key}: this grant allows nothing"

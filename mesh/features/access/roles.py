@@ -49,6 +49,14 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     if not name.isidentifier() or len(name.encode()) > LABEL_BYTES_MAX:
         raise UsageError(f"{args['name']!r:.80} is not a valid role name", hint="use a single word")
     existing = roles_of(store).get(name)
+    if existing is not None and existing.caveats:
+        # A stored role has no caveats, so a mere new description would lift them.
+        if not args["allow"]:
+            raise UsageError(
+                f"the built-in role {name} cannot be changed",
+                hint="to replace it with a role of your own, list its permissions with --allow",
+            )
+        existing = None
     if existing is None and args["allow"] is None:
         raise UsageError(
             f"the new role {name} needs permissions",
@@ -84,7 +92,7 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
     session_grants = node.replica.writer.session_grants
     own = next(iter(session_grants.candidates(b"", node.now())), None)
     available = own.perms & ~permissions.DELEGATE if own else 0
-    if own is None or not available & ~requested.perms:
+    if own is None or not (available & ~requested.perms or requested.caveats):
         raise Precondition(
             f"the role {requested.name} would restrict nothing: it allows all that this node may "
             "do",
@@ -97,7 +105,7 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
         perms=requested.perms & available,
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=NEVER_MS,
-        caveats=((CAVEAT_SESSION, session_id(args["name"])),),
+        caveats=((CAVEAT_SESSION, session_id(args["name"])), *requested.caveats),
         label=args["name"][:LABEL_CHARACTERS],
     )
     return view_of(evolve(requested, perms=requested.perms & available))
@@ -133,6 +141,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
         perms=perms,
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=exp_ms,
+        caveats=requested.caveats if requested else (),
         label=replica.label(member.node),
     )
     assert isinstance(grant_id, bytes)

@@ -66,6 +66,8 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
                 role=args["role"],
                 under=args["under"],
                 ttl=_TTL,
+                lasts=None,
+                from_run=False,
                 uses=1,
                 no_address=False,
                 ephemeral=False,

@@ -11,6 +11,7 @@ import trio
 from capability.entry import LANE_DATA
 from capability.errors import FormError
 from capability.ids import NodeKey
+from capability.limits import NEVER_MS
 from capability.ticket import decode_ticket
 from crdt.codec import decode
 from mesh.core.addresses import text_of
@@ -33,6 +34,7 @@ from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import down_peers, resolve_writes
+from mesh.features.policy.protected_effects import require_may_invite
 from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.reporting.problems.majorities import MajorityView, majority_views
 from mesh.features.reporting.problems.undone_writes import undone_writes
@@ -114,6 +116,8 @@ class InviteResult(TypedDict):
     expires_at: str
     role: str
     addresses: list[str]
+    #: When the membership ends, if it does.
+    member_until: NotRequired[str]
     id: NotRequired[str]
     admitters: NotRequired[list[MemberRef]]
 
@@ -305,20 +309,25 @@ def _is_in_sync(peers: list[PeerStatus]) -> bool:
     return bool(peers) and _count_in_sync(peers) == len(peers)
 
 
+def _end_ms(context: Context, option: str, duration: str) -> int:
+    if (seconds := parse_duration(duration)) == 0:
+        raise UsageError(
+            f"{option} is 0, so the ticket would expire immediately",
+            hint=f"use a longer time, such as --{option} 1h",
+        )
+    return min(NEVER_MS, context.node.now().wall_ms + 1_000 * seconds)
+
+
 async def invite(context: Context, args: InviteArgs) -> InviteResult:
+    require_may_invite(context)
     node = context.node
     replica = node.replica
     under = context.subtree(args["under"])
     if args["under"] is None and is_restricted(replica.store, node.node_key):
         under = own_scope(replica.store, node.node_key)
         context.warn(f"the ticket is for this node's own subtree, {path_of(replica, under)}")
-    ttl_ms = parse_duration(args["ttl"]) * 1_000
-    if ttl_ms == 0:
-        raise UsageError(
-            "ttl is 0, so the ticket would expire immediately",
-            hint="use a longer time, such as --ttl 1h",
-        )
-    exp_ms = node.now().wall_ms + ttl_ms
+    until_ms = NEVER_MS if args["lasts"] is None else _end_ms(context, "lasts", args["lasts"])
+    exp_ms = min(until_ms, _end_ms(context, "ttl", args["ttl"]))
     role = role_of(replica.store, args["role"])
     is_reusable = args["reusable"]
     if is_reusable and args["uses"] != 1:
@@ -328,7 +337,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         )
     addresses = () if args["no_address"] else _addresses(context)
     label = ephemeral_label(role.name) if args["ephemeral"] else role.name
-    terms = Terms((under,), role.perms, label, exp_ms)
+    terms = Terms((under,), role.perms, label, exp_ms, until_ms, role.caveats)
     tickets = [
         await issue_ticket(node, terms, addresses, is_reusable=is_reusable)
         for _ in range(args["uses"])
@@ -344,7 +353,11 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         "addresses": [without_tokens(text_of(address)) for address in addresses],
     }
     grant = decode_ticket(tickets[0]).grant
-    if record := Reusable.of(node.replica.entry_store.ledger.links.acts[grant]):
+    act = node.replica.entry_store.ledger.links.acts[grant]
+    # The inviter's own grant may end earlier.
+    if act.grant is not None and act.grant.exp_ms < NEVER_MS:
+        result["member_until"] = iso(act.grant.exp_ms)
+    if record := Reusable.of(act):
         others = other_admitters(node, [record])
         result["id"] = grant.hex()
         result["admitters"] = member_refs(context, others - await unreached(node, others))

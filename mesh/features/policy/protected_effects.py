@@ -139,6 +139,18 @@ def _require_approver(context: Context, task: WorknodeId) -> None:
     )
 
 
+# -- tickets --------------------------------------------------------------------------------------
+
+
+def require_may_invite(context: Context) -> None:
+    """A ticket is no write, so no guard sees it."""
+    if context.is_from_run or is_job_session(context.session) or context.is_below_run():
+        raise Denied(
+            "a task's handler or command cannot invite a machine",
+            hint="use `mesh invite` in a terminal of your own, or invite outside any task",
+        )
+
+
 # -- the brake ------------------------------------------------------------------------------------
 
 

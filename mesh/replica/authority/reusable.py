@@ -16,12 +16,19 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from capability.authority import Authority
-from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
+from capability.bodies import (
+    CAVEAT_CHILD_PERMS,
+    CAVEAT_GRANTS,
+    CAVEAT_ISSUE_BEFORE,
+    JOIN,
+    RUNS_ONLY,
+)
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.limits import NEVER_MS
 from capability.links import AuthorityEntry
 from capability.permissions import DELEGATE, EXECUTE, REVOKE
+from capability.values import Value
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.replica.transient import EPHEMERAL
@@ -54,6 +61,7 @@ class Terms:
     label: str
     before_ms: int
     exp_ms: int = NEVER_MS
+    caveats: tuple[tuple[int, Value], ...] = ()
 
 
 @frozen
@@ -76,7 +84,8 @@ class Reusable:
         scopes = tuple(scope.id for scope in grant.scopes)
         perms = grant.perms & mask & ~WITHHELD
         before_ms = max(0, min(before_ms, grant.exp_ms))
-        return cls(act, Terms(scopes, perms, grant.label, before_ms, grant.exp_ms))
+        caveats = (RUNS_ONLY,) if RUNS_ONLY in grant.caveats else ()
+        return cls(act, Terms(scopes, perms, grant.label, before_ms, grant.exp_ms, caveats))
 
     @property
     def role(self) -> str:
@@ -96,7 +105,7 @@ class Reusable:
         if (
             granted is None
             # The admitter's grant would shed these conditions.
-            or granted.caveats
+            or any(it not in self.terms.caveats for it in granted.caveats)
             or granted.nbf_ms > now_ms
             or not may_issue(granted, self.terms.perms)
         ):
@@ -119,7 +128,7 @@ class Reusable:
             lifetime_ms = max(GRANT_MS_MIN, terms.before_ms - milliseconds(self.act.header.hlc))
             label = label + EPHEMERAL
             exp_ms = min(exp_ms, now_ms + lifetime_ms)
-        return Terms(terms.scopes, terms.perms, label, now_ms + valid_ms, exp_ms)
+        return Terms(terms.scopes, terms.perms, label, now_ms + valid_ms, exp_ms, terms.caveats)
 
     def may_be_admitted_under(self, authority: Authority, store: Store) -> bool:
         """Whether a grant allows the two delegations that admit a bearer of this ticket."""

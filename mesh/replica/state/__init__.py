@@ -12,9 +12,9 @@ An entry is *required* if every replica must store it. It is not if its author h
 if it is on a losing branch of a fork, or if it follows the end of its lane.
 
 - Applying an entry: `authorize` decides whether the grant covers each operation, by the origins
-  that required entries state (`required`). `rejections` explains a refusal. `dots` translates the
-  entry's dots into local ones, `fast_path` applies register writes in bulk, and `event_drafts`
-  collects the changes for subscribers.
+  that required entries state (`required`), and `run_writes` what a runner may write. `rejections`
+  explains a refusal. `dots` translates the entry's dots into local ones, `fast_path` applies
+  register writes in bulk, and `event_drafts` collects the changes for subscribers.
 - Order: `causality` decides whether an author had seen an entry, and `witnesses` which heads a new
   entry may omit. `arrivals` records when late entries reached the keeper.
 - Snapshots: `eviction` moves finished tasks, files and results to disk. `snapshot` stores the

@@ -44,8 +44,9 @@ from capability.permissions import (
     WRITE,
     names,
 )
-from capability.verdict import Verdict
+from capability.verdict import Reason, Verdict
 from crdt.classes import frozen
+from mesh.replica.state.run_writes import is_of_run
 from mesh.worknode.state.store import Origins
 
 #: The permission that each field namespace requires on the item's origin path.
@@ -158,11 +159,20 @@ def authorize_op(
     """
     if op.code in STRICT and op.age != 0:
         return _rejected("a strict operation is stamped at sealing")
-    if authority.caveats or authority.denied is not None:
-        name = getattr(op.payload, "name", None)
-        denied = authority.denies(op_code=op.code, field=name, session=session, seq=seq)
-        if denied is not None:
-            return _rejected(str(denied))
+    if not authority.caveats and authority.denied is None:
+        return _permitted(origins, authority, op, author)
+    name = getattr(op.payload, "name", None)
+    denied = authority.denies(op_code=op.code, field=name, session=session, seq=seq)
+    if denied is not None:
+        return _rejected(str(denied))
+    found = _permitted(origins, authority, op, author)
+    # This comes last, since it needs the origins that the test of the scope has waited for.
+    if found is VALID and authority.runs_only and not is_of_run(op, authority, author, origins):
+        return _rejected(str(Reason.CAVEAT_RUNS))
+    return found
+
+
+def _permitted(origins: Origins, authority: Authority, op: Op, author: NodeKey) -> Authorization:
     match op.payload:
         # Most operations are registers, and each pattern before theirs would cost them time.
         case Register() as payload:

@@ -212,7 +212,10 @@ class EntryStore:
 
         Return its number, the items that it affects, and its effect on other entries' validity.
         """
+        had_runners = self.ledger.links.has_runners
         change = self.ledger.add(entry)
+        # The first runner's grant shuts out older nodes, as a revocation does a member.
+        self.has_revocation |= self.ledger.links.has_runners != had_runners
         self.has_revocation |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
         self.moved.add((entry.header.author, entry.header.lane))
         n = self.table.append(entry.id, entry.header)

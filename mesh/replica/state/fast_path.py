@@ -25,6 +25,8 @@ def may_write_fields(
     authority: Authority, fields: Iterable[tuple[int, str]], *, session: bytes, seq: int
 ) -> bool:
     """Whether a grant permits writing each (namespace, field name) on items that others own."""
+    if authority.caveats and authority.runs_only:
+        return False
     for ns, name in fields:
         # Only the owner can write the SELF namespace, whatever else is granted.
         if ns == NS_SELF or not authority.perms & NAMESPACE_PERMS[ns]:

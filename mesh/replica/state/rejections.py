@@ -41,6 +41,7 @@ _EXPLANATIONS: Final[Mapping[str, str]] = {
     Reason.CAVEAT_CHILD_PERMS: "the issuer may not delegate these permissions",
     Reason.CAVEAT_GRANTS: "the ticket or grant has been used the maximum number of times",
     Reason.CAVEAT_ISSUE_BEFORE: "the ticket or grant was used after its deadline",
+    Reason.CAVEAT_RUNS: "the role runner writes only what a task's run stores",
     Reason.CAVEAT_UNKNOWN: "the grant has a restriction that this version does not know",
     # The reasons of `mesh.replica.state.authorize`.
     "the Worknode's birth key does not name the author": (

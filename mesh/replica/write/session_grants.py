@@ -78,7 +78,8 @@ def _has_role(issued: AuthorityEntry) -> bool:
     """
     if issued.under is None or issued.confers is None:
         return False
-    return bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
+    is_runner = issued.confers.runs_only and not issued.under.runs_only
+    return is_runner or bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
 
 
 def restricting(issued_grants: Sequence[AuthorityEntry]) -> list[AuthorityEntry]:

@@ -155,6 +155,7 @@ class Barrier(NamedTuple):
 _STOPS: Final[CellKey] = (NS_PLAIN, STOPS, SET)
 #: A mark is empty, unless its entry sets `agents_max` to 0: then it keeps the real limit.
 _MARKS: Final[CellKey] = (NS_PLAIN, STOP_MARKS, LOG)
+_STATUSES_OF_RUNS: Final = frozenset({"blocked", "failed", "in_progress"})
 _PAUSE: Final = (NS_PLAIN, "_pause")
 _QUESTION: Final = (NS_PLAIN, QUESTION)
 _LIMIT: Final = (NS_PLAIN, "agents_max")
@@ -285,7 +286,9 @@ def _counts_by_set(store: Store, item: WorknodeId, status: str) -> bool:
     """Whether the last write of the registers that show a pause has a mark."""
     record = _record(store, item)
     if _pauses_by_status(store, item, status):
-        return _is_marked(store, record, _PAUSE, STATUS)
+        # No replica can keep a runner from writing these on a project.
+        is_of_run = status in _STATUSES_OF_RUNS and has_marks(record)
+        return is_of_run or _is_marked(store, record, _PAUSE, STATUS)
     return _is_marked(store, record, _PAUSE)
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final, TypedDict
 
 from capability import permissions as p
+from capability.bodies import RUNS_ONLY
 from capability.ops import NS_CONFIG
 from capability.values import TAG_PAIRS, Value
 from crdt.cells import REGISTER, RegisterCell
@@ -33,6 +34,8 @@ class Role:
     is_built_in: bool = True
     #: The model that agents in this role use, if one was set.
     model: str = ""
+    #: Only a built-in role has any.
+    caveats: tuple[tuple[int, Value], ...] = ()
 
     def to_value(self) -> Value:
         """Encode the role for storage in the root item's `role:NAME` configuration field."""
@@ -97,6 +100,12 @@ BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
         Role("executive", _EXECUTIVE, "plans, decides and escalates; claims no tasks"),
         Role(
             "implementation", _WORKER & ~p.EXECUTE, "claims and finishes the tasks of its project"
+        ),
+        Role(
+            "runner",
+            _WORKER & ~p.EXECUTE,
+            "takes tasks and stores their runs; edits nothing else",
+            caveats=(RUNS_ONLY,),
         ),
         Role("validation", _VALIDATION, "claims validation tasks and approves others' work"),
         Role("observer", p.READ, "has read-only access"),

@@ -39,7 +39,11 @@ class Restricted(Feature):
             event_of(at + LINGER_S, "stop_guest", FOUNDER),
         ]
         programs = [[["step", dice.choice([1, 3])] for _ in range(6)] for _ in range(2)]
-        return {"expiry_s": expiry_s, "programs": programs}
+        return {
+            "expiry_s": expiry_s,
+            "programs": programs,
+            "role": dice.choice(["worker", "runner"]),
+        }
 
     def set_up(self):
         world = self.world
@@ -56,7 +60,7 @@ class Restricted(Feature):
 
     def begin(self):
         # Only now, so that no other feature makes the guest a voter or a host.
-        self.world.invite_guest(GUEST, under=SPARE, role="worker", region=GUEST)
+        self.world.invite_guest(GUEST, under=SPARE, role=self.settings["role"], region=GUEST)
         self._grant(ttl=f"{self.settings['expiry_s'] + 5}s")
         self.world.cluster.sleep(1)
         self._give_task(0)
@@ -66,7 +70,7 @@ class Restricted(Feature):
             task.options["set"]["region"] = GUEST
 
     def _grant(self, **options):
-        self.world.founder.ask("grant", who=GUEST, on=SWARM, role="worker", **options)
+        self.world.founder.ask("grant", who=GUEST, on=SWARM, role=self.settings["role"], **options)
 
     def _give_task(self, number):
         self.world.create({"key": f"G{number}", "program": self.settings["programs"][number]})

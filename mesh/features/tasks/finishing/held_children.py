@@ -12,6 +12,7 @@ from capability.ids import WorknodeId
 from mesh.features.budgets.spending import spending_on
 from mesh.features.tasks.batches.mapped_tasks import cancel_for_limit
 from mesh.features.tasks.claiming.hard_budgets import reached_limits
+from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.decisions import stops
@@ -46,5 +47,8 @@ def _is_held_by_callers(node: Node, child: WorknodeId) -> bool:
         return True
     budgets = (it for it in spending_on(node, child) if it.subtree in holding)
     if any(spending.is_exhausted for spending in budgets):
+        return True
+    lack = Reserves(node).lasting_lack(child)
+    if lack is not None and lack.spending.subtree in holding:
         return True
     return any(head != child for _, head in reached_limits(node, child))

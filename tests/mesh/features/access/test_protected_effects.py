@@ -79,7 +79,7 @@ def table() -> dict[str, Row]:
 
 def is_allowed(caller: str, effect: str) -> bool:
     row = table()[effect]
-    if row.needs == "Nobody may" or caller == "confined member":
+    if row.needs == "Nobody may" or caller in {"confined member", "runner"}:
         return False
     if caller in PROGRAMS:
         return caller in LISTED_AS and LISTED_AS[caller] in row.programs

@@ -5,7 +5,7 @@ from tests.mesh.features.reporting.deliveries import deliver, land
 #: The built-in roles.
 ROLES = (
     *("member", "validator", "observer", "root", "steward", "coordinator", "worker"),
-    *("executive", "implementation", "validation"),
+    *("executive", "implementation", "validation", "runner"),
 )
 #: By name: the stage, and what takes a new task there.
 SCENES = {}
