@@ -28,7 +28,7 @@ from typing import Any, Final, Self
 import anyio
 
 from crdt.classes import frozen
-from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running, lost_context
+from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running, refuse_if_lost
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.process.context_managers import contextmanager
@@ -148,11 +148,10 @@ def async_task() -> Task:
 
 
 def has_task(agent: str) -> bool:
-    """Whether the caller belongs to a task. Raises Fail if it has lost its handler's context."""
+    """Whether the caller belongs to a task. Raises Mistake if it has lost its handler's context."""
     if current_task() is not None:
         return True
-    if where := lost_context():
-        raise Fail(f"agent {agent!r} was called {where}")
+    refuse_if_lost(f"agent {agent!r}")
     if is_any_task_running():
         warn_once(
             f"agent {agent!r} runs outside any task, so its calls are neither stored nor counted; "

@@ -47,7 +47,7 @@ def in_a_task(session, call):
     def handler(_):
         try:
             return call()
-        except mesh.Fail as refusal:
+        except mesh.MeshError as refusal:
             return str(refusal)
 
     swarm = session.create("Orders", kind="swarm")
@@ -58,13 +58,14 @@ def in_a_task(session, call):
 
 def test_a_step_in_a_pool_of_processes_is_refused_only_while_a_task_runs(m):  # noqa: F811 - a fixture
     def calls():
-        return [pool.submit(pay_for_no_task, "B").result(), str(pool.submit(pay, "C").exception())]
+        refusal = pool.submit(pay, "C").exception()
+        return [pool.submit(pay_for_no_task, "B").result(), f"{refusal.code}: {refusal}"]
 
     # The pool's process is older than the task, so it cannot have inherited anything from it.
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         assert pool.submit(pay, "A").result() == "paid A"
         unrelated, refusal = in_a_task(m, calls)
-        assert (unrelated, "in a pool's process" in refusal) == ("paid B", True)
+        assert (unrelated, "mistake: step pay was called in a pool" in refusal) == ("paid B", True)
         assert pool.submit(pay, "D").result() == "paid D"
 
 

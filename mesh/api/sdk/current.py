@@ -23,7 +23,7 @@ import anyio
 import anyio.to_thread
 
 from crdt.classes import frozen
-from mesh.api.sdk.errors import Stopped, log_warning
+from mesh.api.sdk.errors import Fail, Stopped, log_warning
 from mesh.api.sdk.process.pools import has_parent_with_runs
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.scopes import Scope
@@ -31,6 +31,7 @@ from mesh.api.sdk.runs.handler_context import HANDLING
 from mesh.api.sdk.runs.run import RUNNING, STOPPED_HINT
 from mesh.api.sdk.steps.step_waits import Receive
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
+from mesh.core.errors import Mistake
 
 #: If the event loop accepts no call from a thread for this long, an async handler is probably
 #: blocking the event loop while it waits for that thread. A guess.
@@ -89,28 +90,28 @@ def is_any_task_running() -> bool:
     return not _IS_OUTSIDE.get() and (bool(RUNNING) or has_parent_with_runs())
 
 
-def lost_context(*, any_thread: bool = False) -> str | None:
+def refuse_if_lost(subject: str, *, is_blocking_step: bool = False) -> None:
     """
-    Return what is wrong and what to do, if code without a task has probably lost its context.
+    Refuse a step or an agent without a task, if its caller has probably lost its context.
 
-    An async task inherits its context, so the main thread and a session's event loop are above
-    suspicion, except with *any_thread*.
+    An async task inherits its context, so in the main thread and in a session's event loop only a
+    step outside async code is suspect. In a thread, that raises Fail. Other cases raise Mistake,
+    so that the task waits for a person.
     """
     if not is_any_task_running():
-        return None
+        return
+    harm = "so it would be neither stored nor counted"
     other = "or `with mesh.outside_tasks()` if it works for no task"
     if not RUNNING:
-        return (
-            "in a pool's process, so it would be neither stored nor counted; call it in the "
-            f"handler, and use the pool inside it, {other}"
-        )
+        hint = f"call it in the handler, and use the pool inside it, {other}"
+        raise Mistake(f"{subject} was called in a pool's process, {harm}", hint=hint)
+    problem = f"{subject} was called in a thread that belongs to no task, {harm}"
+    hint = f"use pool.submit(contextvars.copy_context().run, function, …), {other}"
+    if is_blocking_step:
+        raise Fail(f"{problem}; {hint}")
     unsuspected = {threading.main_thread(), *(run.loop_thread for run in RUNNING.copy())}
-    if threading.current_thread() in unsuspected and not any_thread:
-        return None
-    return (
-        "in a thread that belongs to no task, so it would be neither stored nor counted; use "
-        f"pool.submit(contextvars.copy_context().run, function, …), {other}"
-    )
+    if threading.current_thread() not in unsuspected:
+        raise Mistake(problem, hint=hint)
 
 
 def can_block(task: ClaimedTask) -> bool:

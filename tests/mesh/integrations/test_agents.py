@@ -378,6 +378,7 @@ def test_outside_a_task_nothing_changes_but_a_lost_task_is_refused(framework, de
             pool.submit(mesh.outside_tasks()(agent.run_sync), prompt).result()
             return pool.submit(agent.run_sync, prompt).result()
 
-    desk.task = None
-    assert "copy_context" in desk.failure(in_pool)
+    desk.m.create("Complaint", under=desk.swarm)
+    desk.m.serve(in_pool, under=desk.swarm, until_empty=True)
+    assert "copy_context" in desk.m.questions(under=desk.swarm)[0]["text"]
     assert (desk.look_ups, cost_of(desk.m, desk.swarm)) == ([1, 1, 1], cost)

@@ -23,7 +23,7 @@ import anyio
 from attrs import evolve
 
 from crdt.classes import frozen
-from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running, lost_context
+from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running, refuse_if_lost
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
 from mesh.api.sdk.raised.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
@@ -228,8 +228,8 @@ def _task_for(name: str, *, is_async: bool) -> Any:
     """Return the calling code's task in the form that the step needs; None outside any task."""
     task = current_task()
     if task is None:
-        if where := lost_context(any_thread=isinstance(task_or_thread(), threading.Thread)):
-            raise Fail(f"step {name} was called {where}; {name}.__wrapped__ is a plain call")
+        is_blocking = isinstance(task_or_thread(), threading.Thread)
+        refuse_if_lost(f"step {name}", is_blocking_step=is_blocking)
         return None
     if is_async:
         return asynchronous(task)
