@@ -124,17 +124,17 @@ def test_cheap_tasks_do_not_keep_the_room_from_an_urgent_one(shop):
     dear = Desk(shop, "dear", cost=100, per="1h")
     cheap = Desk(shop, "cheap")
     dear.order(20)
-    cheap.order(4)
+    cheap.order(8, 8, 8, 8)
     shop.serve(jobs=100)
-    shop.until(lambda: dear.done and cheap.done)
+    shop.until(lambda: dear.done and len(cheap.done) == 4)
+    # Each of these reserves $8 of the $48 that are left, and frees nearly all of that at its end.
     for _ in range(6):
-        cheap.order(*[4] * 4)
+        cheap.order(0.01)
         shop.sleep(0.5)
-    dear.order(20, priority=0)
-    shop.sleep(30)
-    assert (len(dear.done), dear.wasted, cheap.wasted) == (1, 0, 0), "the room was reserved before"
-    shop.m.set_budget(dear.swarm, cost=145, per="1h")
-    shop.until(lambda: len(dear.done) == 2, 6)
+    queued = cheap.order(*[0.01] * 4)
+    urgent = dear.answer.submit(shop.m, 20, priority=0)
+    shop.until(lambda: shop.stage(urgent) == "running", 4)
+    assert [shop.stage(it) for it in queued].count("ready") >= 3
 
 
 def test_without_a_period_one_dear_run_does_not_strand_the_rest(shop):

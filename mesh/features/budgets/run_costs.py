@@ -33,6 +33,8 @@ from mesh.worknode.swarms.tenants import swarm_of
 SAMPLES_MAX: Final = 16
 #: A run that was stopped would have used more. A guess.
 STOPPED_FACTOR: Final = 2
+#: Below this number of runs, the next may use as much more. The first to end are the cheapest.
+_FEW: Final = 4
 #: How many of the latest tasks are read at once. A guess.
 _UNREAD_MAX: Final = 512
 _HANDLERS_MAX: Final = 4_096
@@ -75,8 +77,8 @@ class Expected(NamedTuple):
     What a handler's latest runs have used, for each unit by itself.
 
     Attributes:
-        dearest: The most.
-        likely: The same, but among many runs without the one that has used most.
+        dearest: The most, or more if there are few runs.
+        likely: The most, but among many runs without the one that has used most.
         typical: The median.
     """
 
@@ -87,9 +89,11 @@ class Expected(NamedTuple):
     @classmethod
     def of(cls, samples: Collection[_Sample]) -> Expected:
         tokens, costs = map(sorted, zip(*(it.whole for it in samples), strict=True))
+        factor = STOPPED_FACTOR if len(samples) < _FEW else 1
+        dearest = Use(factor * tokens[-1], factor * costs[-1])
         likely = -2 if 2 * len(samples) >= SAMPLES_MAX else -1
         typical = map(median_low, zip(*(it.use for it in samples), strict=True))
-        return cls(Use(tokens[-1], costs[-1]), Use(tokens[likely], costs[likely]), Use(*typical))
+        return cls(dearest, Use(tokens[likely], costs[likely]), Use(*typical))
 
 
 def handler_for(store: Store, task: WorknodeId) -> Handler:
@@ -175,8 +179,8 @@ class RunCosts:
         is_telling = any(use) or run.result or (not samples and has_steps(store, task))
         if not is_telling:
             return
-        self._raise_ceiling(*use)
         samples[task, run.claim.at] = _Sample(run.at_ms, use, bool(run.reported.stopped))
+        self._raise_ceiling(*samples[task, run.claim.at].whole)
         if len(samples) > SAMPLES_MAX:
             del samples[min(samples, key=samples.__getitem__)]
         put_newest(self._samples, handler, samples, _HANDLERS_MAX)

@@ -90,11 +90,18 @@ def bill_waits(history: History) -> Findings:
             return
 
 
-def cents_of(history: History) -> dict[str, int]:
-    """Return what was paid while the budget was short, and what had to be paid again."""
-    if not history["bill_order"]:
-        return {}
-    paid = sum(it["cents"] for it in history["bill_request"])
-    needed = sum(it["cents"] for it in history["bill_order"])
-    short = sum(it["cents"] for it in _while_short(history))
-    return {"cents_paid": round(short), "cents_wasted": round(paid - needed)}
+def cents_of(history: History) -> Counter[str]:
+    """
+    Return what was paid while the budget was short, and how much of that had to be paid again.
+
+    The figures for `later` leave out the first period, in which the tasks' costs are unknown.
+    """
+    last = {(it["name"], it["position"]): it for it in history["bill_request"]}
+    cents = Counter[str]()
+    for request in _while_short(history):
+        is_wasted = last[request["name"], request["position"]] is not request
+        first_ends = history["bill_order"][0]["t"] + history["bill_limit"][0]["period_s"]
+        for span in ("all", "later") if request["t"] > first_ends else ("all",):
+            cents[f"{span}_cents_paid"] += round(request["cents"])
+            cents[f"{span}_cents_wasted"] += round(request["cents"]) * is_wasted
+    return cents

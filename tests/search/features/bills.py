@@ -26,11 +26,11 @@ SETTLE_S_MAX = 500
 
 
 def _draw_order(dice, name, shape, cents, *, is_spread):
-    """Return a task's input: the price and the seconds of each of its requests."""
+    """Return a task's input: the price, the seconds and the position of each of its requests."""
     count = dice.randint(2, 4)
     total = cents * (dice.lognormvariate(0, 0.5) if is_spread else 1)
     price = round(min(total, LIMIT_CENTS / 2) / count, 2)
-    requests = [[price, round(dice.uniform(0.4, 1.4), 1)] for _ in range(count)]
+    requests = [[price, round(dice.uniform(0.4, 1.4), 1), position] for position in range(count)]
     return {"name": name, "shape": shape, "requests": requests, "children": []}
 
 
@@ -99,7 +99,7 @@ class Bills(Feature):
             handler = handlers["parent" if order["children"] else order["shape"]]
             self._tasks.append(handler.submit(self.world.founder, order, **self._tenant))
             for each in (order, *order["children"]):
-                cents = sum(price for price, _ in each["requests"])
+                cents = sum(price for price, *_ in each["requests"])
                 self.world.note("bill_order", name=each["name"], cents=cents)
 
     def lift_limit(self, _):
@@ -154,8 +154,8 @@ class _Clerk:
         self._note("bill_finish", **run)
 
     @contextmanager
-    def _billing(self, run, cents, seconds):
-        self._note("bill_request", cents=cents, seconds=seconds, **run)
+    def _billing(self, run, cents, seconds, position):
+        self._note("bill_request", cents=cents, seconds=seconds, position=position, **run)
         try:
             yield
         except asyncio.CancelledError:
@@ -163,8 +163,8 @@ class _Clerk:
             raise
 
     async def _handle(self, task: mesh.Task, order: Any) -> None:
-        async def request(cents, seconds):
-            with self._billing(run, cents, seconds):
+        async def request(cents, seconds, position):
+            with self._billing(run, cents, seconds, position):
                 await asyncio.sleep(seconds)
             await task.spend(cost=cents / 100)
 
@@ -185,7 +185,7 @@ class _Clerk:
 
     def _in_thread(self, task: mesh.BlockingTask, order: Any) -> None:
         with self._running(order) as run:
-            for cents, seconds in order["requests"]:
-                with self._billing(run, cents, seconds):
+            for cents, seconds, position in order["requests"]:
+                with self._billing(run, cents, seconds, position):
                     time.sleep(seconds)
                 task.spend(cost=cents / 100)

@@ -264,7 +264,11 @@ async def _claim_selected(
         if made and node.beats.links:
             await confirm(context, clearance.barred)
         unstored = await _unstored(node, [it.task for it in made])
-        made = [it for it in made if it.task in unstored or not await _has_yielded(context, it)]
+        made = [
+            it
+            for it in made
+            if it.task in unstored or not await _has_yielded(context, it, task_filter)
+        ]
     return [it for it in made if await _stands(context, it, is_stored=it.task not in unstored)]
 
 
@@ -336,12 +340,16 @@ async def _unstored(node: Node, tasks: Sequence[WorknodeId]) -> set[WorknodeId]:
     return unstored
 
 
-async def _has_yielded(context: Context, made: _Made) -> bool:
-    """Release a claim if another was made for the same slot or lock, a moment earlier."""
+async def _has_yielded(context: Context, made: _Made, task_filter: TaskFilter) -> bool:
+    """Release a claim if another was made for the same slot, lock or room, a moment earlier."""
     node = context.node
     may_have_raced = node.beats.links or node.tasks.locks.has_lock(made.task)
     is_held = may_have_raced and holds_attempt(context, made.task, made.attempt)
-    if not (is_held and node.tasks.slots.exceeds_limit(made.task)):
+    if not is_held:
+        return False
+    reserves = Reserves(node, is_for_loop=True)
+    is_overbooked = task_filter.is_pythons and reserves.is_overbooked(made.task)
+    if not (is_overbooked or node.tasks.slots.exceeds_limit(made.task)):
         return False
     await end_claim(context, ReleaseTask(made.task))
     return True

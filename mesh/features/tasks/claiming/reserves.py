@@ -12,6 +12,7 @@ of a limit.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -126,6 +127,22 @@ class Reserves:
         lacks = [lack for it in budgets if self._is_tight(it) and (lack := self._lack_in(task, it))]
         return max(lacks, key=lambda it: it.is_lasting, default=None)
 
+    def is_overbooked(self, task: WorknodeId) -> bool:
+        """Whether a new claim lacks room beside earlier ones, of which its node had not heard."""
+        backlog = self.node.tasks
+
+        def place(other: WorknodeId) -> tuple[float, WorknodeId]:
+            claim = backlog.current_claim(other)
+            return math.inf if claim is None else claim.hlc, other
+
+        for spending in filter(self._is_tight, hard_spending(self.node, task)):
+            earlier = [it for it in self._claimed(spending) if place(it) < place(task)]
+            reserved = sum(self._reserves_of(earlier, task, spending))
+            needed = self._needs(task, spending)[1]
+            if reserved and needed and not self._fits(task, reserved + needed, spending):
+                return not self.node.replica.store.worknodes[task].is_exclusive
+        return False
+
     def lasting_lack(self, task: WorknodeId) -> Lack | None:
         lack = self.lack(task)
         return lack if lack and lack.is_lasting else None
@@ -205,20 +222,22 @@ class Reserves:
         # An exclusive task is never stopped.
         if self.node.replica.store.worknodes[task].is_exclusive:
             return None
-        room = _room(spending)
         alone, beside_others = self._needs(task, spending)
-        if alone > room + _EPSILON:
+        if alone > _room(spending) + _EPSILON:
             return Lack(spending, alone, is_lasting=True)
-        if not beside_others or not (reserved := sum(self._others(task, spending))):
+        if not beside_others:
             return None
-        needed = max(beside_others, reserved_for := self._need_ahead(task, spending))
-        if reserved_for > beside_others:
-            needed += beside_others
+        others = self._claimed(spending) - {task, self.leaving}
+        if not (reserved := sum(self._reserves_of(others, task, spending))):
+            return None
+        if (ahead := self._need_ahead(task, spending)) > beside_others:
+            reserved += ahead
+        has_room = self._fits(task, reserved + beside_others, spending)
+        return None if has_room else Lack(spending, alone, is_lasting=False)
+
+    def _fits(self, task: WorknodeId, needed: float, spending: Spending) -> bool:
         # A guess must leave room to spare, since the `spend` that reaches the limit raises.
-        margin = _EPSILON if self._expected(task) else -_EPSILON
-        return (
-            Lack(spending, alone, is_lasting=False) if reserved + needed > room + margin else None
-        )
+        return needed <= _room(spending) + (_EPSILON if self._expected(task) else -_EPSILON)
 
     def _expected(self, task: WorknodeId) -> Expected | None:
         return RunCosts.of(self.node).expected(handler_for(self.node.replica.store, task))
@@ -250,12 +269,16 @@ class Reserves:
         needed = self._needs(first, spending)[1] if self._expected(first) else 0
         return needed if needed <= _room(spending) else 0
 
-    def _others(self, task: WorknodeId, spending: Spending) -> Iterator[float]:
-        """Yield what the other runs below a budget still reserve."""
+    def _claimed(self, spending: Spending) -> set[WorknodeId]:
+        return self.node.services.get(_Charged).below(self.node, spending.subtree)
+
+    def _reserves_of(
+        self, others: Iterable[WorknodeId], task: WorknodeId, spending: Spending
+    ) -> Iterator[float]:
+        """Yield what the runs of *others* still reserve, when *task* is to start."""
         store = self.node.replica.store
-        others = self.node.services.get(_Charged).below(self.node, spending.subtree)
         handler = handler_for(store, task)
-        for other in sorted(others - {task, self.leaving}):
+        for other in others:
             key = other, spending.subtree
             if key not in self._reserves:
                 self._reserves[key] = self._reserve(other, spending)
