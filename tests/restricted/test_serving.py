@@ -8,7 +8,7 @@ import pytest
 
 import mesh
 from tests.restricted.refusals import noting_refusals
-from tests.restricted.site import INTERNAL, PUBLIC
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -118,6 +118,20 @@ def test_a_task_that_needs_more_rights_is_left_to_a_machine_that_has_them(site, 
     assert (len(runs), site.causes(task), site.alerts()) == (1, ["unfit"], ["unfit"])
     site.serve("office")
     assert site.office.result(task, 120) == "written"
+
+
+def test_a_runner_leaves_a_task_that_edits_other_work():
+    with open_site("runner") as site:
+
+        @site.app.handler(retries=0)
+        def article(task) -> None:
+            task.mesh.update(PUBLIC, set={"description": "Changed"})
+
+        site.serve("rent")
+        task = article.submit(site.office, None, under=PUBLIC)
+        site.sleep(5)
+
+        assert site.causes(task) == ["unfit"]
 
 
 def test_a_new_grant_lets_the_worker_try_again(site):

@@ -36,7 +36,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
         if write.ns == NS_COMMENT or write.name.startswith("_"):
             continue
         if write.node not in own and _is_of_others(context, write.node):
-            raise Denied(
+            raise Denied.of_grants(
                 f"the role runner cannot change {short_id(replica, write.node)}, since this "
                 "machine has neither run nor created it",
                 hint="change it on another member",
