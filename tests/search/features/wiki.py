@@ -204,7 +204,9 @@ class Families(Feature):
             for item in [
                 it for it, numbers in self._stops.items() if session and number in numbers
             ]:
-                self._resume(session, item)
+                # Where the pause has not arrived, this would raise `per_task`, which needs PLAN.
+                with suppress(mesh.Denied):
+                    self._resume(session, item)
 
     def _resume(self, session, item):
         place = item.rpartition("/")[2]
