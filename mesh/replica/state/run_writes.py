@@ -43,7 +43,7 @@ _MADE_KEY: Final = re.compile(
     rb"(step|submit):[0-9a-f]{16}:.*|\xffpart .*|\xffcheck .*|\xffrestart", re.DOTALL
 )
 _BASE_KEY: Final = b"\xffsystem"
-_FOLDER_KEYS: Final = frozenset({b"agents", b"alerts", b"events", b"messages"})
+_FOLDER_KEYS: Final = frozenset({b"agents", b"alerts", b"events", b"messages", b"processes"})
 #: The plain fields that a run writes on its task.
 _OF_RUNS: Final = re.compile(
     r"not_before|delivered|branch|commits"
