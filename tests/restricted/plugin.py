@@ -13,16 +13,19 @@ OFFICE = "office"
 #: The top-level swarm of each suite, by its folder.
 SUBTREES = {"regions": "Docs", "apps": "Shop"}
 
-#: These tests work outside that swarm.
+#: These tests work outside that swarm, prune as the founder, or set the clock of the only node.
 ELSEWHERE = {
     "test_a_limited_handler_may_wait_for_its_own_kind",
+    "test_a_projects_setting_for_its_tasks_spares_their_children",
+    "test_a_pruning_keeps_a_keyed_childs_cost_in_its_callers_budget",
+    "test_a_task_that_only_an_unfit_worker_has_taken_raises_an_alert",
 }
 
 
 @pytest.fixture(autouse=True)
 def _restrict_members(request, monkeypatch):
     if request.node.originalname in ELSEWHERE:
-        pytest.skip("its work lies outside the subtree")
+        pytest.skip("it needs the whole mesh")
     title = SUBTREES[request.path.parent.name]
     init, start, create = Cluster.__init__, Cluster.start, Blocking.create
 

@@ -14,6 +14,14 @@ SAMPLE = (
     "tests/regions/test_apart.py::test_a_side_takes_its_oldest_tasks_first",
     "tests/apps/test_limits.py::test_the_latest_start_decides_the_limit",
 )
+#: Those whose work lies in the swarm that the plugin knows.
+SUITES = (
+    *(f"tests/regions/test_{it}.py" for it in ("connected", "apart")),
+    *(
+        f"tests/apps/test_{it}.py"
+        for it in ("cancelled_shop", "declarations", "exemption", "families", "limits")
+    ),
+)
 
 
 def run_restricted(*tests):
@@ -28,6 +36,6 @@ def test_a_sample_holds():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("suite", ["tests/regions", "tests/apps"])
+@pytest.mark.parametrize("suite", SUITES)
 def test_a_whole_suite_holds(suite):
     run_restricted("-m", "not slow", suite)
