@@ -187,7 +187,7 @@ with mesh.connect(home=home) as m:
 """
 
 
-@pytest.mark.parametrize(("case", "stage"), [("sound", "done"), ("error", "failed")])
+@pytest.mark.parametrize(("case", "stage"), [("sound", "ready"), ("error", "failed")])
 def test_a_run_ends_in_its_own_way_within_the_default_grace(node_home, m, jobs, case, stage):
     tasks = fill(m, jobs, 1)
     with started(BY_DEFAULT, node_home, jobs, case) as worker:
