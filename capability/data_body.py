@@ -115,7 +115,7 @@ def decode_data(body: bytes) -> Data:
         check(rest, body, depth_max=DEPTH_MAX)
     except CodecError as error:
         raise FormError(f"cannot decode the log entry's data: {error}") from error
-    data = _data(record(value, 7, "data"), columns)
+    data = read_data(record(value, 7, "data"), columns)
     return parsed(data) if len(data.ops) < COLUMN_OPS_MIN else data
 
 
@@ -141,11 +141,12 @@ def encode_data(data: Data) -> bytes:
         data.names,
         data.ops,
     )
-    _data(value)
+    read_data(value)
     return encode_body(value, "data")
 
 
-def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
+def read_data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
+    """Check the seven fields of a decoded body, but not its operations. Raises FormError."""
     session, refs, nheads, frontier, nodes, names, listed = value
     if session != b"":
         fixed(session, WORKNODE_BYTES, "data session")

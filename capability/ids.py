@@ -53,6 +53,10 @@ CLASS_OWN: Final = 0
 CLASS_SHARED: Final = 1
 
 
+def domain_of(use: str) -> bytes:
+    return _PREFIX + b"/" + use.encode() + b"\0"
+
+
 def digest(domain: bytes, data: bytes, size: int = ID_BYTES) -> bytes:
     """Return the BLAKE2b hash of domain ‖ data, *size* bytes long."""
     return hashlib.blake2b(domain + data, digest_size=size).digest()

@@ -44,6 +44,12 @@ OPS_MAX: Final = 4096
 #: Dots that one op cites, and dots that one op removes.
 CITES_MAX: Final = 8
 KILLS_MAX: Final = 1024
+#: The labels of a box or a share: the greatest depth of a subtree that has keys of its own.
+LABELS_MAX: Final = STEPS_MAX
+#: How many times its deflated size a box's contents may have. So one entry inflates to 4 MiB.
+INFLATION_MAX: Final = 16
+#: Shares in one entry. At the greatest depth, that many fit `BODY_BYTES_MAX`.
+SHARES_MAX: Final = 64
 #: A field's or event type's name in UTF-8 bytes.
 NAME_BYTES_MAX: Final = 128
 #: Maximum length of an authority lane, valid or not (docs/development/formats/log.md, rule 3).

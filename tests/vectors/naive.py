@@ -14,6 +14,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_encrypt
+from nacl.public import Box, PrivateKey
 from nacl.signing import SigningKey
 
 HERE = Path(__file__).parent
@@ -211,6 +213,75 @@ def data(known: list[dict[str, Any]]) -> dict[str, Any]:
     return entry("data", NODE, mesh, at, kind=16, leaf=member["id"], value=value)
 
 
+def keyed(secret: bytes, use: str, data: bytes = b"") -> bytes:
+    domain = b"worknode-mesh/v1/" + use.encode() + b"\x00"
+    return hashlib.blake2b(domain + data, key=secret, digest_size=32).digest()
+
+
+def tree_keys(secret: bytes, path: list[bytes]) -> tuple[bytes, list[bytes]]:
+    """The labels of the last Worknode of *path*, and the tree keys from the root down to it."""
+    labels, trees = b"", [secret]
+    for child in path:
+        label = keyed(trees[-1], "label", child)[:8]
+        labels += label
+        trees.append(keyed(trees[-1], "tree", label))
+    return labels, trees
+
+
+def encryption(known: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """An entry with boxes of the root, of a project and of its task, and shares of two subtrees."""
+    mesh, secret = known[0]["id"], b"e" * 32
+    root = blake("root-worknode", mesh, 16)
+    project = worknode(root, 1, b"project")
+    task = worknode(project, 1, b"task")
+    epoch = keyed(secret, "epoch", mesh)[:16]
+
+    def box(path: list[bytes], first: int, contents: Any, *, is_deflated: bool = False) -> Any:
+        labels, trees = tree_keys(secret, path)
+        item, packed = keyed(trees[-1], "item"), pack(contents)
+        # One final block without compression, so that the bytes depend on no library.
+        sizes = len(packed).to_bytes(2, "little") + (len(packed) ^ 0xFFFF).to_bytes(2, "little")
+        plain = b"\x01\x01" + sizes + packed if is_deflated else b"\x00" + packed
+        context = pack([mesh, public(NODE), 7, epoch, labels, first])
+        nonce = keyed(keyed(item, "nonce"), "box-nonce", context + plain)[:24]
+        key = keyed(item, "box")
+        cipher = crypto_aead_xchacha20poly1305_ietf_encrypt(plain, context, nonce, key)
+        return [len(contents[2]), labels, nonce, cipher]
+
+    def share(path: list[bytes], seed: bytes) -> Any:
+        labels, trees = tree_keys(secret, path)
+        row = [epoch, [root, *path][-1], public(seed), labels]
+        ephemeral = PrivateKey(keyed(trees[-1], "share", pack([mesh, *row])))
+        theirs = SigningKey(seed).verify_key.to_curve25519_public_key()
+        ours = bytes(ephemeral.public_key)
+        nonce = hashlib.blake2b(ours + bytes(theirs), digest_size=24).digest()
+        plain = trees[-1] + b"".join(keyed(tree, "item") for tree in trees[:-1])
+        return [*row, ours + Box(ephemeral, theirs).encrypt(plain, nonce).ciphertext]
+
+    of_root = [[root], ["title"], [[3, 0, 0, [], 0, 0, "Acme"]]]
+    creation = [1, 0, 0, [], project, 1, b"task", 0, 1, 0, b""]
+    of_task = [[task], ["task"], [creation, [9, 0, 0, [[0, 1]], 1, 0]]]
+    of_project = [[project], ["note"], [[3, 0, 0, [[1, 0]], 1, 0, "ü"]]]
+    boxes = [box([], 0, of_root), box([project, task], 1, of_task), box([project], 3, of_project)]
+    frame = [b"s" * 16, [known[3]["id"]], 0, b""]
+    deflated = [*frame, epoch, [box([], 0, of_root, is_deflated=True)]]
+    nodes = sorted([root, project, task])
+    r, p, t = map(nodes.index, (root, project, task))
+    rows = [
+        [3, 0, r, [], 0, 2, "Acme"],
+        [1, 0, t, [], project, 1, b"task", 1, 1, 0, b""],
+        [9, 0, t, [[0, 1]], 1, 0],
+        [3, 0, p, [[1, 0]], 1, 0, "ü"],
+    ]
+    heir = keyed(tree_keys(secret, [project])[1][-1], "heir")
+    vector = {"name": "encryption", "mesh": mesh, "secret": secret, "epoch": epoch}
+    vector |= {"root": root, "project": project, "task": task, "seed": NODE, "seq": 7}
+    vector |= {"plain": pack([*frame, nodes, ["note", "task", "title"], rows])}
+    vector |= {"body": pack([*frame, epoch, boxes]), "deflated": pack(deflated)}
+    vector |= {"keys": pack(sorted([share([], NODE), share([project], NODE)]))}
+    return [vector | {"heir": public(heir)}]
+
+
 def reserved(known: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return vectors for the administrative and reserved entry bodies."""
     rows = known[4]["value"][0]
@@ -292,6 +363,7 @@ def files() -> dict[str, str]:
     made = {
         "authority": known,
         "data": [data(known)],
+        "encryption": encryption(known),
         "reserved": reserved(known),
         "ticket": ticket(known),
         "ids": ids(known),
