@@ -226,7 +226,14 @@ class Run:
         job = self._job(f"{self.key}/{self.at}", program)
         options = {"under": getattr(self.task, parent), "key": f"subtask{self.at}", "input": job}
         create = partial(self.task.mesh.create, title_of(job["key"]), **options)
-        await self._perform(f"create{self.at}", action=create)
+        step = f"create{self.at}"
+        try:
+            await self._perform(step, action=create)
+        except mesh.Denied as refusal:
+            # A runner may not create a task with a key, and leaves the parent to other members.
+            if "role runner" in str(refusal):
+                self.note("left", step=step)
+            raise
 
     async def attach(self, size: int) -> None:
         """Attach a file in a step, and make the result too large for one entry."""

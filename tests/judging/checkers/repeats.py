@@ -142,8 +142,10 @@ def second_starts(history: History) -> Findings:
 def _effects(history: History) -> dict[tuple[str, str], list[Line]]:
     """Return the beginnings of each effect, by its task and its step."""
     effects = defaultdict(list)
+    refused = {(it["run"], it["step"]) for it in history["left"]}
     for effect in history["effect"]:
-        effects[effect["key"], effect["step"]].append(effect)
+        if (effect["run"], effect["step"]) not in refused:
+            effects[effect["key"], effect["step"]].append(effect)
     return effects
 
 
