@@ -57,7 +57,7 @@ from mesh.worknode.state.record import (
     with_finished_flag,
 )
 from mesh.worknode.state.record_cache import RecordCache
-from mesh.worknode.state.routine import routine_kind
+from mesh.worknode.state.routine import Grade, grade_of, routine_kind
 from mesh.worknode.state.siblings import Siblings
 from mesh.worknode.state.task_state import EntryOrder, Step, TaskState
 
@@ -145,6 +145,8 @@ class Store:
     _lasting_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _next_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    #: The grades of the pages evicted since the start. Older pages count as notable.
+    _page_grades: dict[int | None, Grade] = field(factory=dict, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
     _queued_origins: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
@@ -305,7 +307,10 @@ class Store:
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
         """Move finished tasks from memory to disk; *leaves* maps each id to its state's hash."""
+        grade = min(grade_of(self.worknodes[node]) for node in leaves)
         self.worknodes.evict(leaves, latest_hlc)
+        pages = map(self.worknodes.finished.page_number, leaves)
+        self._page_grades.update(dict.fromkeys(pages, grade))
         for evicted in self._eviction_followers:
             evicted.update(leaves)
         if self._rare_followers:
@@ -505,10 +510,15 @@ class Store:
         """Whether an item is `routine`, as far as is known in memory."""
         return node in self._hot and bool(routine_kind(self._hot[node]))
 
+    def grade(self, node: WorknodeId) -> Grade:
+        """Return an item's grade, or a lower one if only its packed record could tell."""
+        if node in self._hot:
+            return grade_of(self._hot[node])
+        return self._page_grades.get(self.worknodes.finished.page_number(node), Grade.NOTABLE)
+
     def notable(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
         """Return *nodes* without the `routine` items. None is decoded."""
-        hot = self._hot
-        return [node for node in nodes if node not in hot or not routine_kind(hot[node])]
+        return [node for node in nodes if self.grade(node) is Grade.NOTABLE]
 
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
         """

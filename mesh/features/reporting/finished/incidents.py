@@ -39,6 +39,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.reading import log
 from mesh.worknode.resumption.task_messages import has_messages, task_messages
 from mesh.worknode.state.change_feed import ChangeFeed
+from mesh.worknode.state.routine import Grade
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import RESPONSES
 from mesh.worknode.syntax.text import to_json
@@ -147,10 +148,13 @@ async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
     may_be_told = has_messages(node.replica.store)
     for task, parent in (it for it in latest if it[0] not in skipped):
         store = node.replica.store
+        messages = message_count(task) + inherited_count(parent) if may_be_told else 0
         # Most tasks have no subtasks, and so need not be read from the disk.
         has_subtasks = bool(store.tree.family(task))
+        is_affected = has_subtasks or messages or any(withdrawn(parent))
+        if not is_affected and store.grade(task) is Grade.UNEVENTFUL:
+            continue
         rivals = built_twice(store, task) if has_subtasks else ()
-        messages = message_count(task) + inherited_count(parent) if may_be_told else 0
         key = task, messages, (*withdrawn(parent), *rivals)
         is_known = key in known.flags
         flags[key] = known.flags[key] if is_known else unhandled(node, task)

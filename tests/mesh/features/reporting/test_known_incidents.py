@@ -9,7 +9,10 @@ from mesh.core.errors import LocalError
 from mesh.features.index.service import current_index
 from mesh.features.reporting.finished import incidents
 from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.state import store
+from mesh.worknode.state.routine import Grade
 from mesh.worknode.syntax.text import id_bytes
+from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import mesh_of
 
 
@@ -59,8 +62,12 @@ async def differences(tmp_path, monkeypatch, seed):
                 await act(anna, random, projects, tasks)
             root = random.choice([None, id_bytes(random.choice(projects))])
             index, fresh = await current_index(anna.node), incidents._Known()
+            if number % 4 == 3 and number > 10:
+                await evict(anna)
             await incidents._update(kept, index, root)
-            await incidents._update(fresh, index, None)
+            with monkeypatch.context() as thorough:
+                thorough.setattr(store.Store, "grade", lambda *_: Grade.NOTABLE)
+                await incidents._update(fresh, index, None)
             if flags_within(anna, kept, root) != (expected := flags_within(anna, fresh, root)):
                 found.append(number)
             seen += bool(expected)
@@ -69,15 +76,21 @@ async def differences(tmp_path, monkeypatch, seed):
 
 
 def flags_within(member, known, root):
-    store = member.node.replica.store
+    items = member.node.replica.store
     flagged = {task: flags for (task, *_), flags in known.flags.items() if flags}
-    return {it: flagged[it] for it in flagged if root is None or root in lineage(store, it)}
+    return {it: flagged[it] for it in flagged if root is None or root in lineage(items, it)}
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("seed", range(3))
 async def test_kept_incidents_equal_fresh_ones(tmp_path, monkeypatch, seed):
     assert await differences(tmp_path, monkeypatch, seed) == []
+
+
+@pytest.mark.full
+async def test_a_grade_that_is_too_high_is_found(tmp_path, monkeypatch):
+    monkeypatch.setattr(store, "grade_of", lambda _: Grade.UNEVENTFUL)
+    assert await differences(tmp_path, monkeypatch, seed=0)
 
 
 @pytest.mark.full
