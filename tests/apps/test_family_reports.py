@@ -1,4 +1,4 @@
-"""What users of other tools have reported about parents and children. Each test names its report."""
+"""Other tools' bug reports about parents and children. Each test names its report."""
 
 import asyncio
 from contextlib import suppress

@@ -269,8 +269,8 @@ class _TwinInOtherLoop(_Twin, Task):
     async def _progress(self, percent: int, note: str | None) -> None:
         self._record(super()._progress, percent, note)
 
-    async def _send_report(self, percent: int) -> None:
-        self._record(super()._send_report, percent)
+    async def _send_report(self) -> None:
+        self._record(super()._send_report)
 
     async def _add_to_log(self, text: object) -> None:
         self._record(super()._add_to_log, text)

@@ -26,8 +26,11 @@ from mesh.features.tasks.claiming.claims import (
 from mesh.operations.args import (
     AgentsArgs,
     ProgressArgs,
+    ProgressManyArgs,
 )
+from mesh.operations.arguments import check
 from mesh.operations.context import Context
+from mesh.operations.specs import OPERATIONS
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.resumption.parts import address_of
@@ -57,12 +60,8 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
     require_claim_not_lost(context, task_id)
     _warn_if_unclaimed(context, task_id)
     address = address_of(context.node.replica.store, task_id)
-    # People read the address. The part's copy tells peers which claim stands behind the report.
-    writes: list[Write] = [
-        SetRegister(task, NS_WORK, "progress", args["percent"])
-        for task in dict.fromkeys((task_id, address))
-    ]
-    writes += [
+    writes = [
+        *_progress_writes(context, task_id, args["percent"]),
         *note_writes(context, address, args["note"]),
         *branch_writes(context, task_id, args["branch"]),
     ]
@@ -73,6 +72,30 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
     )
     await context.submit(writes, level=SOFT if is_own else LOCAL)
     return work_view(context, task_id)
+
+
+async def progress_many(context: Context, args: ProgressManyArgs) -> list[str]:
+    """Record the percent complete of the caller's tasks, and return those that are not its own."""
+    replica = context.node.replica
+    caller = Caller.of(context)
+    lost = []
+    writes: list[Write] = []
+    for name, percent in args["percents"]:
+        check(OPERATIONS["progress"].arguments, {"node": name, "percent": percent})
+        task = resolve(replica, name)
+        holder = replica.store.task_state(task).holder
+        if holder is not None and caller.has_made(replica, holder):
+            writes += _progress_writes(context, task, percent)
+        else:
+            lost.append(name)
+    await context.submit(writes, level=SOFT)
+    return lost
+
+
+def _progress_writes(context: Context, task: WorknodeId, percent: int) -> list[Write]:
+    # People read the address. The part's copy tells peers which claim stands behind the report.
+    items = dict.fromkeys((task, address_of(context.node.replica.store, task)))
+    return [SetRegister(item, NS_WORK, "progress", percent) for item in items]
 
 
 def _warn_if_unclaimed(context: Context, task_id: WorknodeId) -> None:

@@ -411,13 +411,14 @@ async def test_subtree_can_respect_assignees(backend):
         assert (await bob.claim(task)).stage == "running"
 
 
-async def test_best_effort_reports_are_thinned_and_do_not_raise(backend):
+async def test_a_report_notices_a_lost_claim_and_does_not_raise(backend):
     async with backend as join, join("ana") as ana, join("ben") as ben:
         task = await ana.claim(await ana.create("build"))
         await task.report(10)
-        task.reported_s += 3_600
-        await task.report(20)
         assert (await ana.show(task)).fields["progress"] == 10
+        await task.report(20)
+        with pytest.raises(UsageError, match="0 to 100"):
+            await task.report(101)
         await task.report(100)
         assert (await ana.show(task)).fields["progress"] == 100
         await ben.update(task, set={"status": "pending"})
