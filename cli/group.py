@@ -83,8 +83,7 @@ _SECTIONS: Final = {
         "continue"
     ),
     "Run agents and land code": (
-        "work drain land link sandbox setup install-hooks git-hook hook mcp bridge spawn register "
-        "ps stop restart"
+        "work drain land link sandbox setup install-hooks mcp bridge spawn register ps stop restart"
     ),
     "Review and follow": (
         "report ui review diff why answer questions redrive pause resume agents backlog regions "
@@ -118,6 +117,8 @@ SUMMARIES: Final[Mapping[str, str]] = _summaries()
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     title: names.split() for title, names in _SECTIONS.items()
 }
+#: The commands that `mesh help --all` leaves out.
+CALLED_BY_PROGRAMS: Final = {"Called by programs": ("git-hook", "hook")}
 
 
 #: The commands that `mesh --help` shows, which the guides use most. They must fit on one screen;

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from cli.group import COMMANDS, mesh
+from cli.group import CALLED_BY_PROGRAMS, COMMANDS, mesh
 from mesh.operations.spec import DENIED, MISSING, STOPPED, Operation
 from mesh.operations.specs import OPERATIONS
 
@@ -147,7 +147,7 @@ def render() -> str:
     specs = {" ".join(spec.words): spec for spec in OPERATIONS.values() if spec.is_command}
     paragraphs = [_HEADER.rstrip()]
     described: dict[_Option, str] = {}
-    for title, words in COMMANDS.items():
+    for title, words in {**COMMANDS, **CALLED_BY_PROGRAMS}.items():
         paragraphs.append(f"## {title}")
         for word in words:
             for name, command in leaves(word, mesh.get_command(context, word)):

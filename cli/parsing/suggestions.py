@@ -55,12 +55,13 @@ _DESTRUCTIVE: Final = frozenset(
 )
 #: Free-text arguments, which need quotes if they contain spaces.
 _TEXTS: Final = frozenset({"question", "text", "title"})
-#: Hints for finding a task when a command was given none.
-_TASK_HINTS: Final = {
+#: Hints for a command that was given no task or program.
+_MISSING_HINTS: Final = {
     "claim": "to take the most urgent task: mesh ready --claim",
     **dict.fromkeys(
         ("done", "fail", "handoff", "progress", "release"), "list your tasks: mesh list --mine"
     ),
+    **dict.fromkeys(("stop", "restart"), "to stop this node: mesh down; a task: mesh cancel TASK"),
 }
 #: Fields that some commands have an option for.
 _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
@@ -89,8 +90,8 @@ def to_usage_error(error: click.ClickException) -> UsageError:
     if isinstance(error, click.NoSuchOption):
         if instead := _alternative(error.option_name, context.command):
             return UsageError(f"no option {error.option_name!r:.60}", hint=f"{instead}; {hint}")
-    elif isinstance(error, click.MissingParameter) and context.info_name in _TASK_HINTS:
-        hint = f"{_TASK_HINTS[context.info_name]}; {hint}"
+    elif isinstance(error, click.MissingParameter) and context.info_name in _MISSING_HINTS:
+        hint = f"{_MISSING_HINTS[context.info_name]}; {hint}"
     elif "extra argument" in message and _ends_with_text(context.command):
         hint = f"put quotes around text that contains spaces; {hint}"
     return UsageError(message, hint=hint)

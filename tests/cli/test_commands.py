@@ -15,14 +15,14 @@ import pytest
 
 from cli.app import App
 from cli.commands.help import MEANINGS
-from cli.group import COMMANDS, mesh
+from cli.group import SUMMARIES, mesh
 from mesh.core import errors
 from mesh.core.errors import MeshError
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.operations.version import VERSION
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
-NAMES = [name for section in COMMANDS.values() for name in section]
+NAMES = list(SUMMARIES)
 
 
 def command(name: str) -> click.Command:

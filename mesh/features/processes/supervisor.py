@@ -144,7 +144,9 @@ class ProcessSupervisor:
         """Return the process of this name. Raises NotFound."""
         if name not in self.processes:
             raise NotFound(
-                f"no process {name!r:.80} on this node", hint="list the processes: mesh ps --all"
+                f"no process {name!r:.80} on this node",
+                hint="list the processes: mesh ps --all; to stop this node: mesh down; a task: "
+                "mesh cancel TASK",
             )
         return self.processes[name]
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cli.app import App
-from cli.group import COMMANDS, SUMMARIES, run
+from cli.group import CALLED_BY_PROGRAMS, COMMANDS, SUMMARIES, run
 from mesh.core.errors import UsageError
 
 SCREEN_LINES = 42
@@ -43,7 +43,8 @@ def test_help_all_refuses_a_topic() -> None:
 
 
 def test_every_command_is_in_one_section() -> None:
-    assert sorted(name for names in COMMANDS.values() for name in names) == sorted(SUMMARIES)
+    sections = {**COMMANDS, **CALLED_BY_PROGRAMS}
+    assert sorted(name for names in sections.values() for name in names) == sorted(SUMMARIES)
 
 
 @pytest.mark.parametrize("command", ["gate add", "plan show", "escalation set"])

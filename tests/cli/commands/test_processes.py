@@ -69,6 +69,11 @@ def test_process_is_started_listed_read_and_stopped(ready: Machine, tmp_path: Pa
         assert b"hunter2" not in file.read_bytes() and b"s3cr3t" not in file.read_bytes()
 
 
+def test_other_things_that_can_be_stopped_are_named(running: Machine) -> None:
+    for error in (running.fails(2, "stop"), running.fails(3, "restart", "4ozx")):
+        assert "mesh down" in error["hint"] and "mesh cancel" in error["hint"]
+
+
 def test_only_allowlisted_commands_are_started(running: Machine) -> None:
     error = running.fails(5, "spawn", "--", "sleep", "9")
     assert "mesh config set programs" in error["hint"]
