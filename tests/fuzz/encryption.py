@@ -11,7 +11,7 @@ from capability.key_shares import decode_shares, encode_shares
 from crdt.codec import encode
 from tests.fuzz.decoders import equal
 from tests.fuzz.target import KIB, Target
-from tests.vectors.test_encryption import MESH, NODE, POSITION, ROOT, TASK, VECTOR
+from tests.vectors.encryption import MESH, NODE, POSITION, ROOT, TASK, VECTOR
 
 
 def _encrypted(data: bytes) -> None:

@@ -1,19 +1,9 @@
 """Production code writes and reads the independent encoder's boxes and shares."""
 
-from capability.boxes import Position, decode_encrypted, encrypt_data, open_boxes, plain_body
+from capability.boxes import decode_encrypted, encrypt_data, open_boxes, plain_body
 from capability.data_body import decode_data
 from capability.key_shares import Share, decode_shares, encode_shares, heir_of
-from capability.keys import SeedSigner
-from capability.tree_keys import TreeKey
-from tests.vectors.test_vectors import load
-
-[VECTOR] = load("encryption")
-MESH = VECTOR["mesh"]
-NODE = SeedSigner(VECTOR["seed"])
-POSITION = Position(MESH, NODE.public, VECTOR["seq"])
-ROOT = TreeKey.of_root(VECTOR["secret"], MESH)
-PROJECT = ROOT.below([VECTOR["project"]])
-TASK = PROJECT.below([VECTOR["task"]])
+from tests.vectors.encryption import MESH, NODE, POSITION, PROJECT, ROOT, TASK, VECTOR
 
 
 def test_boxes_are_written_and_read():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -30,20 +28,7 @@ from capability.ticket import (
     verify_ticket,
 )
 from tests.vectors import naive
-
-HERE = Path(__file__).parent
-
-
-def of_json(value: Any) -> Any:
-    if isinstance(value, dict) and set(value) == {"hex"}:
-        return bytes.fromhex(value["hex"])
-    if isinstance(value, dict):
-        return {key: of_json(item) for key, item in value.items()}
-    return tuple(of_json(item) for item in value) if isinstance(value, list) else value
-
-
-def load(name: str) -> Any:
-    return of_json(json.loads((HERE / f"{name}.json").read_text(encoding="utf-8")))
+from tests.vectors.stored import HERE, load
 
 
 def named(name: str) -> Any:
