@@ -48,7 +48,7 @@ _MEMORY: Final = frozenset({"remember", "decide", "error_add"})
 #: Arguments that would claim other work, skip a rule, speak for the worker, or name a path.
 _FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force", "attach")
 #: What only the worker says about usage. The command adds to its own attempt.
-_WORKERS_USAGE: Final = ("attempt", "agent_session", "priced_tokens", "spent")
+_WORKERS_USAGE: Final = ("attempt", "agent_session", "priced_tokens", "spent", "rung")
 #: The roles of files that count as evidence because the worker's session attached them.
 _EVIDENCE: Final = ("patch", "check", "log")
 #: The instructions of the task itself stay as they were, because its review relies on them.

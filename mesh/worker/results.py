@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, overload
 
 if TYPE_CHECKING:
     from mesh.features.coding_agents.brief import Brief
+    from mesh.features.coding_agents.rung_records import RungRecord
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint
     from mesh.features.landing.credits import Credits
@@ -56,6 +57,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["worker_instructions"], args: Args, /, *, timeout_s: float = ...
     ) -> Instructions: ...
+    @overload
+    def __call__(
+        self, op: Literal["worker_rungs"], args: Args, /, *, timeout_s: float = ...
+    ) -> dict[str, RungRecord]: ...
     @overload
     def __call__(
         self, op: Literal["worker_finish"], args: Args, /, *, timeout_s: float = ...

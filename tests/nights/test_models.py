@@ -57,7 +57,7 @@ def test_tasks_climb_and_land_although_every_session_is_lost(tmp_path):
 @pytest.mark.parametrize(
     ("target", "wrong", "invariant"),
     [
-        ("driver.own_failures", lambda _: 0, "moves a task up one rung"),
+        ("rungs.own_failures", lambda _: 0, "moves a task up one rung"),
         ("sessions._continues", lambda *_, **__: False, "resumes its session"),
         ("metering.Counts.less", lambda totals, _: totals, "usage is counted once"),
     ],

@@ -12,7 +12,7 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
 from mesh.features.agents.run_ends import RunEnd, recorded_ends
-from mesh.features.agents.usage import Run, Usage, is_counted, runs_of, total_usage
+from mesh.features.agents.usage import Run, RungView, Usage, is_counted, runs_of, total_usage
 from mesh.features.agents.worker_versions import recorded_versions
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -70,6 +70,7 @@ class Attempt(TypedDict):
         no_verdict: The agent's answer was taken as done although it had no verdict.
         usage_is_partial: The agent did not report all of its requests, so `usage` is a lower bound.
         worker_version: The `MESH_WORKER_VERSION` of its worker, if that had one.
+        rung: Its place on its worker's ladder of models, if that had several.
     """
 
     attempt: int
@@ -89,6 +90,7 @@ class Attempt(TypedDict):
     no_verdict: bool
     usage_is_partial: bool
     worker_version: NotRequired[str]
+    rung: NotRequired[RungView]
 
 
 def listed_runs(replica: Replica, task: WorknodeId) -> list[Run]:
@@ -171,9 +173,15 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
                 "usage_is_partial": run.reported.is_partial,
             }
         )
-        if version := versions.get((author, claim.hlc)):
-            attempts[-1]["worker_version"] = version
+        _add_optional(attempts[-1], versions.get((author, claim.hlc)), run.reported.rung)
     return attempts
+
+
+def _add_optional(attempt: Attempt, version: str | None, rung: RungView | None) -> None:
+    if version:
+        attempt["worker_version"] = version
+    if rung:
+        attempt["rung"] = rung
 
 
 def _ended_by(context: Context, state: TaskState, run: Run) -> str | None:

@@ -59,6 +59,15 @@ class Usage(TypedDict):
     estimated_cost_usd: NotRequired[float]
 
 
+class RungView(TypedDict):
+    """A run's place on a ladder of models. `reason` says why its task began on the rung `first`."""
+
+    number: int
+    first: int
+    key: str
+    reason: str
+
+
 class Used(NamedTuple):
     """The time, LLM tokens and cost that one attempt at a task consumed; None if not reported."""
 
@@ -148,6 +157,7 @@ class Reported:
     estimate_micros: int | None = None
     #: Why a hard budget or the brake has stopped the run.
     stopped: str | None = None
+    rung: RungView | None = None
 
     @property
     def charged_micros(self) -> int:
@@ -194,6 +204,8 @@ class Reported:
         for name in _FLAGS:
             if report.get(name) is True and not getattr(self, name):
                 changes[name] = True
+        if "rung" in report and self.rung is None and (rung := _rung_in(report["rung"])):
+            changes["rung"] = rung
         for name, value in changes.items():
             setattr(self, name, value)
         return bool(changes)
@@ -407,6 +419,15 @@ def total_usage(runs: Iterable[Run]) -> Usage:
     for run in runs:
         total.add(run.used)
     return total.total()
+
+
+def _rung_in(stored: object) -> RungView | None:
+    match stored:
+        case {"number": int(number), "first": int(first), "key": str(key), "reason": str(reason)}:
+            return (
+                RungView(number=number, first=first, key=key, reason=reason) if first > 0 else None
+            )
+    return None
 
 
 def _add(first: int | None, other: int | None) -> int | None:

@@ -15,6 +15,8 @@ _DEBUG_STEPS: Final = (
     "3. Fix it, record the fix with `mesh error add`, then run `mesh redrive {id}`."
 )
 
+_EMERGENCY: Final = "Due in 6 hours, and not done: {title}"
+
 #: Texts that earlier versions stored in triggers, and their current wording.
 _REWORDED: Final = {
     "call people": "escalate",
@@ -55,8 +57,13 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
         {
             "type": "deadline",
             "when": "6h",
-            "create": "Due in 6 hours, and not done: {title}",
-            "set": (("skills", "emergency"), ("priority", "critical"), ("expires_after", "6h")),
+            "create": _EMERGENCY,
+            "set": (
+                ("skills", "emergency"),
+                ("priority", "critical"),
+                ("expires_after", "6h"),
+                ("rung", "top"),
+            ),
         },
     ),
     "stuck": (
@@ -117,6 +124,14 @@ def in_current_wording(stored: Any) -> Any:
     if isinstance(stored, dict):
         return {key: in_current_wording(value) for key, value in stored.items()}
     return _REWORDED.get(stored, stored) if isinstance(stored, str) else stored
+
+
+def earlier_action(action: Any) -> Any:
+    """Return what 0.12.0 has stored in place of a template's *action*; None if it is the same."""
+    match action:
+        case {"create": {"title": title, "fields": {"rung": _, **fields}}} if title == _EMERGENCY:
+            return {**action, "create": {"title": title, "fields": fields}}
+    return None
 
 
 def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:

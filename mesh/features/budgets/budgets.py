@@ -54,11 +54,12 @@ from mesh.operations.args import (
     UsageRecordArgs,
     WorkerMeterArgs,
 )
+from mesh.operations.arguments import check
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.operations.periods import refuse_months
 from mesh.operations.specs import OPERATIONS
-from mesh.operations.specs.policy import USD_MAX
+from mesh.operations.specs.policy import RUNG, USD_MAX
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
@@ -513,6 +514,9 @@ async def usage_report(
         # A confined command cannot take its own run off a budget.
         "is_unserved": (args["unserved"] and not isinstance(context.token, AttemptToken)) or None,
     }
+    if args["rung"]:
+        rung = check(RUNG, dict(args["rung"]))
+        report["rung"] = {part.name: rung[part.name] for part in RUNG}
     node = context.node
     given = Reported()
     totals = context.services.get(RunningTotals)

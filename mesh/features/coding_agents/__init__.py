@@ -9,6 +9,7 @@ the agent at the start and through the agent's own hooks.
 - `briefing` renders those within a token budget, and quotes the text that members wrote.
 - `brief` collects what one task needs: its history, its ancestors and its prerequisites.
 - `attachments` chooses and orders the attached files that the agent is given.
+- `rung_records` adds up how each model of a ladder has done in a project.
 - `hooks` decides what to tell the agent at each point in its conversation.
 - `hook_formats` translates between those points and each agent's own events and JSON.
 """

@@ -15,7 +15,8 @@ prompt and reads the verdict in the answer.
   a judge sees, and `reading` gives an agent a folder whose changes are discarded.
 - Prompts: `prompt` fills in the template and adds the work log, and `sizing` cuts long lists
   to fit. `resuming` tells a resumed agent what has changed.
-- Models: `models` has the ladders, and `outages` decides when a fallback runs.
+- Models: `models` has the ladders, `rungs` chooses the place on one, and `outages` decides when a
+  fallback runs.
 - Conversations: `sessions` chooses the one that a run continues, and `conversations` carries it
   from one sandbox to the next. `take_over` lets a person continue a confined one.
 - Cost: `requests` reads the usage of each request, `metering` counts each token once, and `bill`

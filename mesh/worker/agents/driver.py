@@ -20,12 +20,13 @@ from mesh.runs.outcomes import Report
 from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode, payers
 from mesh.worker.agents.jobs import Job, Work
-from mesh.worker.agents.models import Choice, Models, Purpose, Role, own_failures
+from mesh.worker.agents.models import Choice, Models, Purpose, Role
 from mesh.worker.agents.outages import Outages
 from mesh.worker.agents.prompt import render
 from mesh.worker.agents.reading import ReadingCheckout
 from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.run import AgentRun
+from mesh.worker.agents.rungs import rung_of
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
 from mesh.worker.confinement import Resident
@@ -98,7 +99,9 @@ class AgentDriver:
         purpose = Purpose(task, Role.IMPLEMENT)
         if isinstance(checkout, ReadingCheckout):
             purpose = checkout.purpose
-        among = self.models.choices(purpose.role, self._rung(assignment, purpose.role))
+        role = purpose.role
+        rung = rung_of(assignment, self.models, role) if self.models.top(role) else None
+        among = self.models.choices(role, rung.current if rung else 0)
         with self._lock:
             choice = self._outages.choose(client.session, among, client.clock.wall())
         profile = AGENTS[choice.agent]
@@ -121,7 +124,9 @@ class AgentDriver:
             self.stall_s,
             Resident(choice.agent, session.keeping if session else nullcontext),
         )
-        attempt = {"node": task, "attempt": assignment.attempt}
+        attempt: dict[str, object] = {"node": task, "attempt": assignment.attempt}
+        if rung is not None:
+            attempt["rung"] = rung.record(role, choice)
         transcript = Transcript(model=choice.model, free_models=self.free_models)
         clock = client.clock.now
         return AgentRun(
@@ -150,20 +155,6 @@ class AgentDriver:
         # The variable of `--role` names no model of another agent.
         is_set = choice.model or choice.agent != self.models.agent
         return {**unset, "MESH_MODEL": choice.model} if is_set else {**unset}
-
-    def _rung(self, assignment: Assignment, role: Role) -> int:
-        if not self.models.has_rungs(role):
-            return 0
-        task: Mapping[str, Any] = assignment.task
-        client = assignment.client
-        name = task["fields"].get("rung")
-        first = 0 if name in (None, "") else self.models.rung_named(role, name)
-        if first is None:
-            client.echo(
-                f"{task['short']}: this worker has no rung {name!r:.60}, so it starts at the "
-                "first; name a listed model, or a number from 1"
-            )
-        return (first or 0) + own_failures(client.call("show", {"node": task["id"]})["attempts"])
 
     def _job(self, assignment: Assignment, checkout: Checkout) -> Job:
         if isinstance(checkout, ReadingCheckout):

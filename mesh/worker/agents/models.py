@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum, auto
 from itertools import takewhile
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from attrs import field, frozen
 
 #: Models from the first rung up. None is the agent's own default.
 type Ladder = tuple[str | None, ...]
+#: The name of the last rung of any ladder.
+TOP: Final = "top"
 
 
 class Role(StrEnum):
@@ -72,15 +74,18 @@ class Models:
         other = Role.PLAN if role is Role.JUDGE else role
         return self.ladders.get((agent, role)) or self.ladders.get((agent, other)) or (None,)
 
-    def has_rungs(self, role: Role) -> bool:
-        return any(len(self.ladder(agent, role)) > 1 for agent in self.agents)
+    def top(self, role: Role) -> int:
+        """Return the highest rung of any agent, from 0."""
+        return max(len(self.ladder(agent, role)) for agent in self.agents) - 1
 
     def rung_named(self, role: Role, name: object) -> int | None:
-        """Return the rung, from 0, that a task names by number or model; None if there is none."""
+        """Return the rung, from 0, that a task names by number, model or `TOP`; or None."""
         text = str(name).strip()
         for agent in self.agents:
             if text in (ladder := self.ladder(agent, role)):
                 return ladder.index(text)
+        if text == TOP:
+            return self.top(role)
         return int(text) - 1 if text.isdecimal() and len(text) < 9 and int(text) else None
 
     def choices(self, role: Role, rung: int) -> list[Choice]:
@@ -92,12 +97,15 @@ class Models:
         return list(dict.fromkeys(found))
 
 
-def own_failures(attempts: Sequence[Mapping[str, Any]]) -> int:
+def current_round(attempts: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
     """
-    Return how many attempts a task has used since its last success.
+    Yield a task's attempts since its last success, the latest first.
 
     A goal's judge so starts at the first rung, whatever its planner needed.
     """
-    outcomes = (attempt["outcome"] for attempt in reversed(attempts))
-    since = takewhile(lambda outcome: outcome not in {"done", "delivered"}, outcomes)
-    return sum(outcome in {"failed", "rejected"} for outcome in since)
+    return takewhile(lambda it: it["outcome"] not in {"done", "delivered"}, reversed(attempts))
+
+
+def own_failures(attempts: Sequence[Mapping[str, Any]]) -> int:
+    """Return how many attempts a task has used since its last success."""
+    return sum(it["outcome"] in {"failed", "rejected"} for it in current_round(attempts))

@@ -80,7 +80,7 @@ class AgentRun:
     """
     Parses the output of a coding agent, and derives the attempt's outcome from it.
 
-    *attempt* has the task id and attempt number under which its token usage is recorded. The run
+    *attempt* has the task id, attempt number and rung with which its usage is recorded. The run
     continues *session* if that has an id, and leaves it for the next run.
     """
 
