@@ -125,6 +125,7 @@ RULES: Final[Mapping[str, Mapping[str, str]]] = {
             "Each call changes a set. A removal affects only the members that its author had seen"
         ),
         "adds_record": "Each call adds a record about its own attempt",
+        "executive": "Each run adds its comments, or a pause that stands like a person's",
         "grant": (
             "Grants add up, and a [revocation](operations/security.md#revocation) wins over "
             "the writes that it had not seen. A grant that it had not seen [keeps the member "

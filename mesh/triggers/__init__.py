@@ -10,7 +10,7 @@ one acts.
   the due firings, `effects` builds their writes, and `due` says which of those are lacking. `cron`
   evaluates schedules in a time zone, and `pruned_activity` keeps an idle trigger from firing again
   after a pruning. `stages` finds and dates the changes of a stage that no write to its task shows.
-  `failures` says when a handler's `on_failure` is due.
+  `failures` says when a handler's `on_failure` is due, and `goals` which goals an executive checks.
 - Escalations: `escalations` decides who is told of stuck work, and when.
 - Shared parts: `controllers` lists the controllers for the node and the simulator. `agenda` orders
   the items to evaluate, and `conditions` evaluates conditions on them.

@@ -26,9 +26,11 @@ from mesh.triggers.cron import next_firing
 from mesh.triggers.due import due_causes, failure_cause, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
 from mesh.triggers.failures import EndingSwarms
+from mesh.triggers.goals import goal_causes
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
+from mesh.worknode.decisions.oversight import CREATE_OVERSIGHT
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.markers import OF_RESTART, marker_kind
 from mesh.worknode.lookup.names import ancestors_of, is_archived
@@ -314,7 +316,10 @@ class Triggers:
         upcoming = next_firing(trigger.schedule, trigger.zone, wall_ms, trigger.node)
         if upcoming is not None:
             self._agenda.put(item, upcoming.at_ms)
-        yield from due_causes(trigger, wall_ms)
+        if CREATE_OVERSIGHT in trigger.action:
+            yield from goal_causes(self._evaluator.view.backlog, trigger, wall_ms)
+        else:
+            yield from due_causes(trigger, wall_ms)
 
     def _idle_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """

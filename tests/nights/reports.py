@@ -24,7 +24,7 @@ class Reports:
             return None
         entries = calls.node.replica.table.last
         report, listed = await host.do("report"), await host.do("list", kind="task")
-        tasks = [task for task in listed if not task["title"].startswith("Check: ")]
+        tasks = [it for it in listed if not it["title"].startswith(("Check: ", "Oversee: "))]
         shown = {task["id"]: await host.do("show", node=task["id"]) for task in tasks}
         is_same = report["work"] == (await host.do("report"))["work"]
         is_same = is_same and host.calls is calls and calls.node.replica.table.last == entries

@@ -7,6 +7,7 @@ from typing import Any, Final, cast
 
 from mesh.core.errors import UsageError
 from mesh.operations.args import TriggerAddArgs
+from mesh.worknode.decisions.oversight import CREATE_OVERSIGHT
 from mesh.worknode.syntax.fuzzy_match import alternatives
 
 _DEBUG_STEPS: Final = (
@@ -29,6 +30,7 @@ _REWORDED: Final = {
 }
 
 #: The `mesh trigger add` arguments of each template; the caller's own arguments override them.
+#: `CREATE_OVERSIGHT` is no argument, so only a template can give it.
 TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
     "review": (
         {
@@ -93,6 +95,14 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
             "when": "15%",
             "escalate": True,
             "text": "Takes 15 % longer than estimated: {title}",
+        },
+    ),
+    "executive": (
+        {
+            "type": "cron",
+            "when": "0 * * * *",
+            "create": "Oversee: {title}",
+            CREATE_OVERSIGHT: True,
         },
     ),
     "audit": (

@@ -20,6 +20,7 @@ from mesh.features.policy.gates import NamedGate, gates_of
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.features.tasks.goals.approvals import is_unattended
 from mesh.features.tasks.goals.breakdown import Planning, planning_of
+from mesh.features.tasks.goals.executive import Oversight, oversight_of
 from mesh.features.tasks.goals.file_requests import HOW_TO_ASK
 from mesh.features.tasks.outcomes.results import BODY
 from mesh.features.tasks.steering.trust import Trust
@@ -85,6 +86,7 @@ class Brief(TaskHistory):
         planning: Set if it is a goal.
         goal: Set if it is below a goal.
         gates: Those that its work must pass.
+        oversight: Set if it is an executive's check of a goal.
     """
 
     parents: list[Parent]
@@ -99,6 +101,7 @@ class Brief(TaskHistory):
     goal: GoalContext | None
     gates: list[NamedGate]
     attachments: list[Attachment]
+    oversight: Oversight | None
 
 
 async def brief(context: Context, args: BriefArgs) -> Brief:
@@ -109,6 +112,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     """
     task_id = resolve(context.node.replica, args["node"])
     trust = tuple(args["trust"])
+    oversight = await oversight_of(context, task_id, trust)
     trusts = Trust.signers(context, trust)
     doubted = Trust.of(context, trust).doubted(task_id) if trust else []
     entries = await work_log(context, task_id, trusts, {text.hlc for text in doubted})
@@ -138,6 +142,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         "is_unattended": is_unattended(replica, task_id),
         "work_log": entries,
         "goal": goal,
+        "oversight": oversight,
         "attachments": attachments_of(context, task_id, trusts),
         "gates": [
             {"name": gate.name, **gate.rules}

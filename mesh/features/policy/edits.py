@@ -37,7 +37,7 @@ IN_TIME: Final = "in_time"
 TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
 #: A larger batch is an import's, and may have no room for marks.
 _WRITES_MAX: Final = 64
-_COMMENTING: Final = frozenset({"comment", "update", "edit"})
+_COMMENTING: Final = frozenset({"comment", "update", "edit", "executive_verdict"})
 _ATTACHING: Final = frozenset({"attach", "file_upload", "file_send"})
 _AGENT_NAME: Final = re.compile(rf"(\S+ )?({'|'.join(AGENT_PROGRAMS)})\S* \S+ at ")
 

@@ -27,9 +27,13 @@ _SEPARATOR: Final = re.compile(r",(?![^{}]*\})")
 _ALTERNATIVES: Final = re.compile(r"\{([^{}]*,[^{}]*)\}")
 
 
+def split_patterns(text: str) -> list[str]:
+    return [part.strip() for part in _SEPARATOR.split(text) if part.strip()]
+
+
 def parse_patterns(text: str) -> list[str]:
     """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
-    patterns = [part.strip() for part in _SEPARATOR.split(text) if part.strip()]
+    patterns = split_patterns(text)
     if len(patterns) > PATTERNS_MAX:
         raise UsageError(
             f"too many file patterns: {len(patterns)}",

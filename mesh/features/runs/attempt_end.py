@@ -38,7 +38,7 @@ from mesh.worknode.syntax.text import id_bytes
 #: log, so they can all go into one entry.
 _ENDING: Final = frozenset(
     {"usage_record", "change_record", "gate_verdict", "file_upload", "worker_note"}
-    | {"worker_seen", "done", "fail", "ask", "release", "worker_abandon"}
+    | {"executive_verdict", "worker_seen", "done", "fail", "ask", "release", "worker_abandon"}
 )
 
 

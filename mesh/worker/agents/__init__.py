@@ -11,8 +11,9 @@ prompt and reads the verdict in the answer.
 - Profiles: `transcript` has their interface, which `claude`, `codex`, `gemini`, `opencode` and
   `custom` implement. `opencode_database` reads what OpenCode stores instead of printing.
 - What is asked: the work on a task (`jobs`), the breakdown of a goal (`planning`), its judgement
-  (`judging`), or the review of a delivery (`reviewing`). `goal_workspace` decides what a planner or
-  a judge sees, and `reading` gives an agent a folder whose changes are discarded.
+  (`judging`), its hourly check (`overseeing`), or the review of a delivery (`reviewing`).
+  `goal_workspace` decides what a planner or a judge sees, and `reading` gives an agent a folder
+  whose changes are discarded.
 - Prompts: `prompt` fills in the template and adds the work log, and `sizing` cuts long lists
   to fit. `resuming` tells a resumed agent what has changed.
 - Models: `models` has the ladders, `rungs` chooses the place on one, and `outages` decides when a

@@ -21,6 +21,7 @@ REQUIRED = {
     "branch": "main",
     "repository": "example",
     "attempt": 1,
+    "agent": "claude",
     "time": "2030-01-01",
     "path": "README.md",
     "first": "{first_entry}",

@@ -5,6 +5,7 @@ Problems of machines and of the mesh.
 - `warnings` collects what `mesh health`, `mesh doctor` and `mesh setup` warn of.
 - `unserved_swarms` finds the swarms without a worker and the frozen workers, and their alerts.
 - `snoozing_tasks` finds the swarms whose tasks only snooze.
+- `drifting_goals` finds the goals that have left their plan, or that the executive has paused.
 - `majorities` says whether this node reaches most of each swarm's hosts.
 - `setup_needed` publishes and lists what is amiss in each machine's set-up.
 - `allowances` publishes and lists each machine's allowances and usage limits.

@@ -12,6 +12,7 @@ from typing import Final, Literal
 
 from crdt.classes import field, frozen
 from mesh.features.reporting.problems.clocks import wrong_clocks
+from mesh.features.reporting.problems.drifting_goals import drifting_goals
 from mesh.features.reporting.problems.late_machines import late_machines
 from mesh.features.reporting.problems.majorities import missing_hosts
 from mesh.features.reporting.problems.reused_tickets import reused_tickets
@@ -30,7 +31,7 @@ from mesh.features.reporting.problems.unstored_hooks import unstored_hooks
 from mesh.features.reporting.waiting.waits import Found, Waits
 from mesh.operations.context import Context
 
-CheckName = Literal["workers", "tasks", "services", "members", "clocks"]
+CheckName = Literal["workers", "tasks", "services", "members", "clocks", "goals"]
 
 
 @frozen
@@ -74,6 +75,7 @@ MESH_PROBLEMS: Final = (
     MeshProblem(unstored_hooks, check="tasks"),
     MeshProblem(reused_tickets, check="tasks"),
     MeshProblem(late_machines, check="tasks"),
+    MeshProblem(drifting_goals, check="goals", is_warning=True, topic="goals"),
     MeshProblem(still_members, check="members", is_warning=True),
     MeshProblem(undone_writes, check=None),
     MeshProblem(wrong_clocks, check="clocks", is_warning=True),

@@ -35,6 +35,7 @@ from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
+from mesh.worknode.decisions.oversight import overseen_goal
 from mesh.worknode.items.task_families import payer_of, paying_tasks
 from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.gates import check_id, checked_task
@@ -74,8 +75,11 @@ _APART: Final = "waits for machines that are out of reach, which may be spending
 
 def is_free(context: Context, task: WorknodeId) -> bool:
     """Whether a task is exempt from limits, as it only runs gates' commands on paid-for work."""
-    checked = checked_task(context.node.replica.store, task)
-    return checked is not None and not review_gates(context, checked)
+    store = context.node.replica.store
+    checked = checked_task(store, task)
+    return checked is not None and not (
+        review_gates(context, checked) or overseen_goal(store, task)
+    )
 
 
 def _unlogged_by(node: Node, task: WorknodeId) -> list[Unlogged]:

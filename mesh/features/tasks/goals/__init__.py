@@ -18,6 +18,8 @@ While the subtasks run:
 - `file_requests` widens a task's plan on request, and decides which requests need no person.
 - `follow_ups` starts or cancels follow-ups, and decides which of them need no person.
 - `replanning` gives a judged goal one more breakdown after a subtask has used its last attempt.
+- `deviation` measures how far its subtasks and files have moved from the approved plan.
+- `executive` describes it to the agent that checks it each hour, and applies that agent's verdict.
 
 At the end:
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -11,6 +12,7 @@ from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.budgets.spending import budget_of
+from mesh.features.policy.file_scopes import split_patterns
 from mesh.operations.args import BreakdownApprovalArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -19,7 +21,7 @@ from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import to_json
 
-#: A plain register with the files of a proposed subtask.
+#: A plain register with the files of a subtask, as proposed or as a person has approved them.
 FILES: Final = "_proposed_files"
 #: A PLAN register of any item: whether breakdowns below it need a person's approval.
 SETTING: Final = "_breakdown_approval"
@@ -38,7 +40,11 @@ class ApprovalSetting(WorknodeRef):
 def proposed_files(replica: Replica, task: WorknodeId) -> list[str] | None:
     """Return the files with which a task was proposed; None if no breakdown had it."""
     stored = to_json(read_fields(replica, task).register(NS_PLAIN, FILES))
-    return [name for name in stored.split(",") if name] if isinstance(stored, str) else None
+    return split_patterns(stored) if isinstance(stored, str) else None
+
+
+def files_write(task: WorknodeId, files: Iterable[str]) -> SetRegister:
+    return SetRegister(task, NS_PLAIN, FILES, ",".join(dict.fromkeys(files)))
 
 
 def may_decide(context: Context, item: WorknodeId) -> bool:

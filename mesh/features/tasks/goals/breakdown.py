@@ -27,8 +27,8 @@ from mesh.features.policy.gates import copied_gates
 from mesh.features.policy.plans import plan_at, plan_writes
 from mesh.features.tasks.goals import follow_ups, judgement
 from mesh.features.tasks.goals.approvals import (
-    FILES,
     PLAN_TITLE,
+    files_write,
     may_decide,
     needs_approval,
     proposed_files,
@@ -199,7 +199,7 @@ async def proposal_writes(
     ids, writes = await compose_batch(context, goal, [_step(task, inherited) for task in subtasks])
     for task_id, task in zip(ids, subtasks, strict=True):
         writes += [
-            SetRegister(task_id, NS_PLAIN, FILES, ",".join(task.files)),
+            files_write(task_id, task.files),
             *stops.put(writer_for(context, task_id), stops.Proposed()),
         ]
     return ids, writes
@@ -287,8 +287,10 @@ async def set_files(context: Context, args: BreakdownFilesArgs) -> ProposedSubta
         )
     plan = plan_at(replica, task)
     rules = to_json(read_fields(replica, plan.id).register(NS_PLAN, "rules")) if plan else {}
-    rules["phases"] = [{"name": _PHASE, "files": parse_patterns(args["patterns"])}]
-    await context.submit([*plan_writes(context, task, "Files that a person chose", rules, _PHASE)])
+    files = parse_patterns(args["patterns"])
+    rules["phases"] = [{"name": _PHASE, "files": files}]
+    writes = plan_writes(context, task, "Files that a person chose", rules, _PHASE)
+    await context.submit([*writes, files_write(task, files)])
     return _views(context, [task])[0]
 
 

@@ -20,6 +20,7 @@ from mesh.features.policy.file_scopes import PATTERNS_MAX, parse_patterns
 from mesh.features.policy.plans import first_violation, plan_at, plans_over
 from mesh.features.tasks.goals.approvals import (
     PLAN_TITLE,
+    files_write,
     is_unattended,
     may_decide,
     needs_approval,
@@ -124,11 +125,14 @@ async def decide(context: Context, task: WorknodeId, rejection: str | None) -> N
             f"the files cannot be granted to {short}: {why}",
             hint=f"see `mesh plan show --on {short}` and change that plan first, or use --reject",
         )
-    else:
+    elif (planned := proposed_files(context.node.replica, task)) is None:
         await _grant(context, task)
+    else:
+        # What a person grants is part of the approved plan, and no deviation from it.
+        await _grant(context, task, files_write(task, [*planned, *requested(context, task)]))
 
 
-async def _grant(context: Context, task: WorknodeId) -> None:
+async def _grant(context: Context, task: WorknodeId, *more: SetRegister) -> None:
     replica = context.node.replica
     files = requested(context, task)
     plan = plan_at(replica, task)
@@ -140,7 +144,7 @@ async def _grant(context: Context, task: WorknodeId) -> None:
         names = list(dict.fromkeys((*scope.files, *added)))
         rules["phases"].append({"name": scope.name, "files": names})
     widened = SetRegister(plan.id, NS_PLAN, "rules", from_json(rules))
-    await record_answer(context, task, "The files are granted.", widened)
+    await record_answer(context, task, "The files are granted.", widened, *more)
 
 
 async def settle(node: Node) -> None:

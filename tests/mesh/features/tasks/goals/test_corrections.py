@@ -150,7 +150,7 @@ async def test_without_approval_the_third_request_needs_a_person(tmp_path):
             await anna.do("claim", "job", node=code)
             await anna.do("ask", "job", node=code, text=f"FILES: more{number}.py")
             assert await stages(anna, code) == [stage]
-        assert await causes(anna) == ["files"]
+        assert await causes(anna) == ["plan_deviation", "files"]
         await anna.do("review", node=code, reject="Use what you have")
         [plan] = await anna.do("plan_show", on=code)
         assert plan["phases"][0]["files"] == ["code.py", "more0.py", "more1.py"]
