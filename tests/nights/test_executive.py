@@ -36,7 +36,9 @@ class DriftingGoal(Goal):
             if any(program.folder.iterdir()):
                 night.violate("the executive gets no checkout", title)
             percent = int(re.search(rb"(\d+) % in subtasks", program.stdin)[1])
-            return "PAUSE: nobody has asked for that." if percent > 50 else "CONTINUE: it is fine."
+            # As its prompt asks, it does not repeat a pause that a person has lifted.
+            is_new = percent > 50 and b"PAUSE: nobody" not in program.stdin
+            return "PAUSE: nobody has asked for that." if is_new else "CONTINUE: it is fine."
         if title != "goal" and self.is_drifting:
             title = f"gap{100 + len(self.bill)}"
             fields = [["not_before", f"{self.hour_s // 3}s"]]
