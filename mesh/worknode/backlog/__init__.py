@@ -23,4 +23,5 @@ in place of a duplicate, or of a skipped step of an imported plan.
 - `endings`: what is left of an ended task.
 
 Two queries read them all: `search` yields the ready tasks, and `waits` says why one is not ready.
+`chains` lets the subtasks of a goal swap their places in a search.
 """

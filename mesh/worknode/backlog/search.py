@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
+from mesh.worknode.backlog.chains import longest_first
 from mesh.worknode.backlog.order import Lane
 from mesh.worknode.backlog.slots import Pool
 from mesh.worknode.backlog.task import Row
@@ -101,6 +102,8 @@ class Search:
         if full or under is not None or shortcuts.is_barred is not None:
             ranked = self._ranked_unless(is_unwanted, ranked, named, from_last=from_last)
         ranked = filter(is_offered, ranked)
+        if self._tasks.open_goals and not from_last:
+            ranked = longest_first(self._tasks, ranked, is_offered, shortcuts.besides)
         if self._tasks.order.tenant_queues:
             in_turns = self._in_turns(regions, under, full, shortcuts, is_offered)
             ranked = chain(in_turns, ranked) if from_last else merge(ranked, in_turns)
