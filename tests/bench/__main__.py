@@ -42,6 +42,7 @@ BENCHMARKS = (
     "model_calls",
     "transfer",
     "consensus",
+    "consensus_delay",
     "months",
     "newcomers",
     "finished_tasks",
