@@ -23,8 +23,9 @@ from mesh.worknode.syntax.text import id_bytes, id_text
 #: Warnings of one call. Further ones are dropped.
 WARNINGS_MAX: Final = 20
 _GUARDS: Final[tuple[str, ...]] = (
-    # It refuses nothing, but may let other calls run. So the verdicts come after it.
+    # These two refuse nothing, but may let other calls run. So the verdicts come after them.
     "mesh.features.reporting.finished.responses:check",
+    "mesh.features.runs.agents_tasks:check",
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.protected_effects:check",

@@ -42,6 +42,7 @@ from mesh.features.agents.places import approval_counts
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.items.descent import LIMIT_QUESTION
 from mesh.worknode.lifecycle.delivery import QUESTION
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES
 from mesh.worknode.lookup.names import short_id
@@ -272,6 +273,8 @@ def answer_hint(replica: Replica, task_id: WorknodeId, text: str | None = None) 
     """Return the command that answers a task's open question with *text*, or else its latest."""
     short = short_id(replica, task_id)
     threads = open_threads(replica, task_id)
+    if any(it.question["text"].startswith(LIMIT_QUESTION) for it in threads):
+        return f"mesh resume {short}"
     if not any(it.step is not None or it.is_about_repeat for it in threads):
         return f"mesh answer {short} TEXT"
     meant = [it for it in threads if it.question["text"] == text] or threads

@@ -7,7 +7,6 @@ it needs no set-up; if escalation contacts are set, they are notified too.
 
 from __future__ import annotations
 
-import os
 import textwrap
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,14 +14,13 @@ from typing import NotRequired, TypedDict, cast
 
 import trio
 
-from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
-from capability.ops import NS_PLAIN
+from capability.ids import WorknodeId
 from capability.permissions import APPROVE, COMMENT, WRITE
 from crdt.classes import define, field
 from mesh.core.answers import NO, REPEAT, YES, answer_command, consent_to, word_in
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
-from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
+from mesh.core.writes import ReleaseTask, Write
 from mesh.features.agents.approvers import may_sign_approval
 from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
@@ -34,7 +32,6 @@ from mesh.features.agents.questions import (
     answer_write,
     approval_write,
     open_threads,
-    question_alert_write,
     question_view,
     question_write,
     questions_of,
@@ -42,7 +39,7 @@ from mesh.features.agents.questions import (
     threads_of,
 )
 from mesh.features.memory.handlers import caller_name, comment_on
-from mesh.features.memory.messages import PEOPLE
+from mesh.features.memory.question_alerts import escalation_writes
 from mesh.features.monitoring.open_questions import heading_and_remedy
 from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.goals import file_requests
@@ -52,8 +49,6 @@ from mesh.features.tasks.steering.answers import is_waiting, record_answer, resu
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs, StepsQuestionArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.triggers.effects import ESCALATES
-from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode.decisions import stops
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import WorknodeSummary, kind_of
@@ -65,7 +60,7 @@ from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.state.task_state import ENDED
 from mesh.worknode.swarms.tenants import TaskRef, task_reference
-from mesh.worknode.syntax.text import Json, id_text, node_value
+from mesh.worknode.syntax.text import Json, id_text
 
 
 class TaskQuestions(WorknodeSummary):
@@ -260,32 +255,10 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     for container in (parent, task_id):
         with suppress(Denied):
             await context.submit(
-                _escalation(context, container, task_id, title, f"{text}\n{remedy}")
+                escalation_writes(context, container, task_id, title, f"{text}\n{remedy}")
             )
             return
     context.warn("no message was sent, because that needs CREATE; `mesh questions` lists it")
-
-
-def _escalation(
-    context: Context, parent: WorknodeId, task_id: WorknodeId, title: str, body: str
-) -> list[Write]:
-    nonce = os.urandom(NONCE_BYTES)
-    key = own_key(context.node.node_key, nonce)
-    alert = worknode_id(parent, CLASS_OWN, key)
-    message = worknode_id(alert, CLASS_OWN, key)
-    return [
-        Create(parent, ALERT, nonce=nonce),
-        SetRegister(alert, NS_PLAIN, "title", title),
-        SetRegister(alert, NS_PLAIN, ESCALATES, True),
-        question_alert_write(alert),
-        AddToSet(alert, NS_PLAIN, "related", node_value(task_id)),
-        Create(alert, "message", nonce=nonce),
-        SetRegister(message, NS_PLAIN, "title", title),
-        SetRegister(message, NS_PLAIN, "body", body),
-        SetRegister(message, NS_PLAIN, "sender", caller_name(context)),
-        SetRegister(message, NS_PLAIN, "_called", PEOPLE),
-        AddToSet(message, NS_PLAIN, "recipients", PEOPLE),
-    ]
 
 
 async def answer(context: Context, args: AnswerArgs) -> Answered:

@@ -7,5 +7,5 @@ machines that meet the same error update one record and can reuse each other's f
 
 `handlers` records and recalls decisions, errors and notes. `index` finds and ranks them in the
 node's search index (`mesh.features.index`). `messages` decides whom a message reaches, and keeps
-the read receipts. `alerts` finds the open escalations of a task.
+the read receipts. `alerts` finds the open escalations of a task, and `question_alerts` opens one.
 """

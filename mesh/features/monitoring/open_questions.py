@@ -14,6 +14,7 @@ from mesh.features.tasks.goals import file_requests
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.items.descent import LIMIT_QUESTION
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.swarms.tenants import task_reference
@@ -74,6 +75,9 @@ def _asked(context: Context, task: WorknodeId) -> list[tuple[str, Problem]]:
         question = thread.question
         heading, remedy = heading_and_remedy(context, task, question["text"])
         subject = f"{task.hex()} {question['id']}"
+        if question["text"].startswith(LIMIT_QUESTION):
+            # Thousands of a head's descendants may ask it. The text names the head and the remedy.
+            subject = heading = question["text"]
         problem = Problem(subject, heading, remedy, has_notice=True, topic=TOPIC)
         asked.append((question["at"], problem))
     return asked

@@ -19,6 +19,7 @@ A run, from start to end:
   budget.
 - `metering` takes the readings of what a run spends, gossips them, and decides when to log them.
   `budget_rounds` says which hard budgets it reads.
+- `agents_tasks` counts the tasks that a coding agent creates, against the limits on runaways.
 - `attempt_end` records the outcome and the job's next claim in one entry.
 - `claim_reaper` submits a dead worker's saved results, and ends its claims. `own_claims` indexes
   the claims that the reaper may have to end.

@@ -26,10 +26,13 @@ APPROVALS: Final = "_confirmed"
 SUSPENSION: Final = "_suspension"
 #: Of `mesh.features.agents.worker_versions`.
 WORKER_VERSIONS: Final = "_worker_versions"
+#: Of `mesh.worknode.items.descent`.
+DESCENT: Final = "_descent"
+DESCENDANTS: Final = "_descendants"
 
 BOOKKEEPING: Final = frozenset(
     {
-        *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, WORKER_VERSIONS),
+        *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, WORKER_VERSIONS, DESCENT, DESCENDANTS),
         *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS, SUSPENSION, DUPLICATE_OF),
     }
 )

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from itertools import batched
+from typing import Any, Final
 
 from capability.ids import WorknodeId
 from mesh.core.errors import Denied
 from mesh.core.step_keys import is_derived_key
 from mesh.core.writes import Write
+from mesh.features.policy import runaways
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.items import descent
 from mesh.worknode.items.task_families import caller_writes, project_of
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.resumption.made_tasks import known_maker, link_write, linked_maker, maker_write
@@ -20,6 +23,9 @@ from mesh.worknode.syntax.text import id_bytes
 from mesh.worknode.tickets import once
 from mesh.worknode.tickets.counterparts import Counterparts, derived_tasks
 from mesh.worknode.tickets.lost_tickets import loss_for
+
+#: The questions of this many tasks fit into one batch of writes.
+_ASKING_MAX: Final = 100
 
 
 async def name_maker(context: Context, maker: WorknodeId, children: Iterable[WorknodeId]) -> None:
@@ -66,6 +72,22 @@ async def name_project(
         writes += caller_writes(store, item, None if is_covered else project, is_new=is_new)
     if writes:
         await context.submit(writes)
+
+
+async def limit_children(context: Context, caller: WorknodeId, found: Iterable[Any]) -> None:
+    """
+    Count the new ones among the children that *caller* has created or found.
+
+    Call it in their `one_entry` block, so that none beyond a limit starts before it has asked.
+    """
+    if not (new := [task["id"] for task in found if not task["existed"]]):
+        return
+    store = context.node.replica.store
+    of_new = descent.of_child(store, caller)
+    if question := await runaways.admit(context, of_new, len(new), runaways.CHILDREN):
+        tasks = [(it, lineage(store, it)[1]) for it in filter(None, map(id_bytes, new))]
+        for some in batched(tasks, _ASKING_MAX, strict=False):
+            await context.submit(runaways.asking_writes(context, of_new.head, question, some))
 
 
 async def link_children(context: Context, maker: WorknodeId, made: Iterable[WorknodeId]) -> None:

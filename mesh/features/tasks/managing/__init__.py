@@ -11,6 +11,7 @@ or a revocation also reports the work that it does not stop.
 - `cancelled_tasks` lets a task keep its steps when `reopen` or `update` undoes its cancellation.
 - `dependencies` adds, removes and waives dependencies, and lists what prerequisites have produced.
 - `pause` pauses and resumes a subtree, and reports what `--now` stops and what goes on.
+- `descent_limits` lets `resume` raise the limits on generations and descendants.
 - `revoked_tasks` lists the open tasks that a revoked member wrote, and pauses them on request.
 - `unattended` makes a project unattended, and says what will still wait for someone.
 """

@@ -24,6 +24,7 @@ from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.protected_effects import require_may_lift_brake
 from mesh.features.tasks.claiming.hard_budgets import ALLOWED, reached_limits
 from mesh.features.tasks.goals.breakdown import require_approved
+from mesh.features.tasks.managing import descent_limits
 from mesh.node.node import Node
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
@@ -102,6 +103,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     if args["once"]:
         await _resume_once_steps(context, target)
         return context.response(target)
+    if args["generations"] is not None:
+        await descent_limits.allow_generations(context, target, args["generations"])
+        return context.response(target)
     is_person = speaks_for_person(context, target)
     own = [type(stop) for stop in backlog.stops(target)]
     lifted = [kind for kind in own if stops.RULES[kind].lifted_by == "resume"]
@@ -114,6 +118,8 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         # The brake may be an ancestor's, which the guard would find no write to.
         require_may_lift_brake(context, target)
     writes = stops.lift(writer_for(context, target), *lifted)
+    if not writes:
+        await descent_limits.raise_reached(context, target)
     if is_person and not writes:
         spent = dict.fromkeys(task for _, task in reached_limits(context.node, target))
         writes += [SetRegister(task, *ALLOWED, context.node.now().wall_ms) for task in spent]
