@@ -27,6 +27,13 @@ def test_no_load_makes_more_calls_than_are_stored():
     assert counted.stdout.count(" stored\n") == len(stored.read())
 
 
+def test_storing_one_load_keeps_the_sums_of_the_others(tmp_path, monkeypatch):
+    monkeypatch.setattr(stored, "PATH", tmp_path / "counts.csv")
+    stored.write({"batch": {"a.py:often": 900.0, "a.py:rare": 8.0, "b.py:rare": 7.0}})
+    stored.write(stored.read() | {"step": {"c.py:other": 50.0}})
+    assert sum(stored.read()["batch"].values()) == 915
+
+
 def test_a_growth_of_over_five_percent_fails_and_names_its_functions(tmp_path, monkeypatch):
     monkeypatch.setattr(stored, "PATH", tmp_path / "counts.csv")
     before = {"a.py:often": 900.0, "a.py:steady": 97.0, "a.py:rare": 3.0}

@@ -17,10 +17,10 @@ WASTED_MAX = 0.1
 @pytest.mark.parametrize(
     "last", [pytest.param(2, marks=pytest.mark.full), pytest.param(100, marks=pytest.mark.slow)]
 )
-def test_nine_tenths_of_each_later_period_buy_finished_tasks(last):
+def test_nine_tenths_of_each_later_period_buy_finished_tasks(player, last):
     cents = Counter()
     for seed in range(1, last + 1):
-        outcome = play_in_child(draw_scenario(seed, ["Bills"]))
+        outcome = player.submit(play_in_child, draw_scenario(seed, ["Bills"])).result()
         assert outcome.violations == [], f"See: python -m tests.search show {seed} --only Bills"
         cents.update(cents_of(outcome.history))
     assert cents["later_cents_wasted"] < WASTED_MAX * cents["later_cents_paid"]

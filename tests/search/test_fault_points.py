@@ -1,8 +1,5 @@
 """One task on real nodes, with each fault of each host at each point of the task's run."""
 
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import get_context
-
 import pytest
 
 from tests.search.running import play_in_child
@@ -22,13 +19,6 @@ FAULTS = {
     "one_way": ((True,), "heal"),
     "freeze": ((FAULT_S,), "heal"),
 }
-
-
-@pytest.fixture(scope="module")
-def player():
-    """A process that can fork safely. Those of pytest have threads."""
-    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
-        yield pool
 
 
 @pytest.mark.parametrize("is_binding", [True, False], ids=["majority", "only once"])

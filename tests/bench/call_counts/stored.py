@@ -31,6 +31,7 @@ def read() -> dict[str, Calls]:
 
 def write(counts: Mapping[str, Calls]) -> None:
     named = {name for it in counts.values() for name in it if it[name] >= _NAMED_CALLS_MIN}
+    named.discard(_OTHERS)
     columns = [{name: round(calls.get(name, 0)) for name in named} for calls in counts.values()]
     for column, calls in zip(columns, counts.values(), strict=True):
         column[_OTHERS] = round(sum(calls.values())) - sum(column.values())

@@ -23,35 +23,39 @@ lazy import tempfile
 
 #: The names of the SDK's context variables begin with this.
 _PREFIX: Final = "mesh "
+#: The descriptor that has this process's lock, while it has runs.
+_locked: Final[list[int]] = []
 
 
-@cache
-def _lock_file() -> int | None:
-    """Open the file once, since closing any descriptor of it would drop this process's lock."""
-    with suppress(OSError):
-        path = f"{tempfile.gettempdir()}/mesh-runs-{os.getuid()}.lock"
-        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
-    return None
+def _open_lock_file() -> int:
+    path = f"{tempfile.gettempdir()}/mesh-runs-{os.getuid()}.lock"
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
 
 def tell_children(*, has_runs: bool) -> None:
-    if (file := _lock_file()) is not None:
-        with suppress(OSError):
-            operation = fcntl.LOCK_EX | fcntl.LOCK_NB if has_runs else fcntl.LOCK_UN
-            fcntl.lockf(file, operation, 1, os.getpid())
+    with suppress(OSError):
+        if _locked:
+            os.close(_locked.pop())
+        if has_runs:
+            _locked.append(_open_lock_file())
+            fcntl.lockf(_locked[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, os.getpid())
 
 
 def has_parent_with_runs() -> bool:
-    """Whether `multiprocessing` has started this process for one that is running a task."""
+    """
+    Whether `multiprocessing` has started this process for one that is running a task.
+
+    Ask only while this process has no runs, since closing the file drops its own lock too.
+    """
     processes = sys.modules.get("multiprocessing.process")
     parent = processes and processes.parent_process()
-    if parent is None or (file := _lock_file()) is None:
+    if parent is None:
         return False
-    try:
-        fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, parent.pid)
-    except OSError as error:
-        return isinstance(error, BlockingIOError | PermissionError)
-    fcntl.lockf(file, fcntl.LOCK_UN, 1, parent.pid)
+    with suppress(OSError), os.fdopen(_open_lock_file(), "rb") as file:
+        try:
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, parent.pid)
+        except BlockingIOError, PermissionError:
+            return True
     return False
 
 
