@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import math
 from typing import Any, Final
+lazy import hashlib
 
 from mesh.core.errors import UsageError
 

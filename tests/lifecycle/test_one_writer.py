@@ -28,6 +28,7 @@ FIELDS = {"*STATUS", "'status'"} | {
 OTHER_ITEMS = {"agent", "alert", "marker", "message", "plan_id", "plan.id", "trigger_id"}
 OTHER_PLACES = {
     ("features/automation/revoked_schedules.py", "trigger.node"),
+    ("features/automation/schedules.py", "trigger"),
     ("features/automation/triggers.py", "node"),
     ("features/memory/handlers.py", "old"),
 }

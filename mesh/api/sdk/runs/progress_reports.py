@@ -44,8 +44,7 @@ class ProgressReports:
     def note(self, task: str, run: Run, percent: int) -> bool:
         """Keep a value, in any thread. Return whether the caller has to `send` it."""
         if type(percent) is not int or not 0 <= percent <= 100:
-            percent = int(percent) if isinstance(percent, Integral) else percent
-            check(OPERATIONS["progress"].arguments, {"node": task, "percent": percent})
+            percent = _checked(task, percent)
         if not _is_running(run):
             return False
         self._latest[task] = run, percent
@@ -120,6 +119,12 @@ class ProgressReports:
             except (Denied, NotFound) as error:
                 _log.debug("the progress of task %s was refused: %s", task, error)
         return lost
+
+
+def _checked(task: str, percent: object) -> int:
+    """Raise as the node would, since a later request could tell no caller."""
+    given = {"node": task, "percent": int(percent) if isinstance(percent, Integral) else percent}
+    return int(check(OPERATIONS["progress"].arguments, given)["percent"])
 
 
 def _is_running(run: Run) -> bool:

@@ -117,6 +117,22 @@ def _unread_messages(replica: Replica, task: WorknodeId) -> list[int]:
     return [it.hlc for it in left_unread(replica, task)]
 
 
+def _nothing(_replica: Replica, _task: WorknodeId) -> list[int]:
+    return []
+
+
+#: These find nothing on a task of `Grade.UNEVENTFUL`, unless it has subtasks or messages, or
+#: something above it was withdrawn. With any other, all recent tasks are read: slow but right.
+_SPARING: Final = frozenset(
+    {_missed_decisions, _landing, _doubtful_steps, _missed_corrections, _left_out}
+    | {_rival_subtasks, _unknown_calls, _unread_messages, _nothing}
+)
+
+
+def spare_uneventful_tasks() -> bool:
+    return all(incident.events in _SPARING for incident in INCIDENTS.values())
+
+
 INCIDENTS: Final[dict[FlagCode, Incident]] = {
     "despite_cancellation": Incident("finished despite cancellation", events=_missed_decisions),
     "despite_rejection": Incident(
@@ -174,7 +190,7 @@ INCIDENTS: Final[dict[FlagCode, Incident]] = {
     "revoked_input": Incident(
         "built on a result that a revocation has made invalid",
         # They need the node, so `incidents` adds them.
-        events=lambda _replica, _task: (),
+        events=_nothing,
         hint="to redo it: mesh reopen TASK; to accept it: mesh comment TASK TEXT",
     ),
     "unread_message": Incident(

@@ -21,7 +21,7 @@ from mesh.features.index.items import State
 from mesh.features.index.service import Index, index_for, index_of
 from mesh.features.index.subtrees import key_ranges
 from mesh.features.landing import changed_checks
-from mesh.features.reporting.finished.incident_kinds import INCIDENTS
+from mesh.features.reporting.finished.incident_kinds import INCIDENTS, spare_uneventful_tasks
 from mesh.features.reporting.finished.outcomes import Flag, outcome_of
 from mesh.features.reporting.waiting.unknown_calls import CODE as UNKNOWN_OUTCOME
 from mesh.features.reporting.waiting.unknown_calls import unknown_calls, with_due_calls
@@ -146,13 +146,14 @@ async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
     latest = await _recent(index)
     skipped = _outside(node.replica.store, root, latest)
     may_be_told = has_messages(node.replica.store)
+    may_skip = spare_uneventful_tasks()
     for task, parent in (it for it in latest if it[0] not in skipped):
         store = node.replica.store
         messages = message_count(task) + inherited_count(parent) if may_be_told else 0
         # Most tasks have no subtasks, and so need not be read from the disk.
         has_subtasks = bool(store.tree.family(task))
         is_affected = has_subtasks or messages or any(withdrawn(parent))
-        if not is_affected and store.grade(task) is Grade.UNEVENTFUL:
+        if may_skip and not is_affected and store.grade(task) is Grade.UNEVENTFUL:
             continue
         rivals = built_twice(store, task) if has_subtasks else ()
         key = task, messages, (*withdrawn(parent), *rivals)

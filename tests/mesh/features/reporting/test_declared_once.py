@@ -34,6 +34,10 @@ def test_the_manual_lists_exactly_the_declared_flags_and_checks():
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE)) == set(CHECKS)
 
 
+def test_no_incident_makes_a_node_read_uneventful_tasks():
+    assert incidents.spare_uneventful_tasks()
+
+
 def test_each_check_that_a_problem_may_name_exists():
     assert set(get_args(CheckName)) < set(CHECKS)
 

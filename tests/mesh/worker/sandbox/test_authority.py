@@ -131,7 +131,12 @@ def test_any_command_can(results, row, tool):
     assert confined[row] != (tool == "srt" and row in SRT_DIFFERS), confined["log"]
 
 
-@pytest.mark.parametrize("row", [*REFUSED, *CHANGES])
+def test_no_command_can_invite(results):
+    confined, unconfined, _ = results
+    assert not confined["invite"] and not unconfined["invite"]
+
+
+@pytest.mark.parametrize("row", [it for it in (*REFUSED, *CHANGES) if it != "invite"])
 def test_only_an_unconfined_command_can(results, row, tool):
     confined, unconfined, _ = results
     assert unconfined[row], unconfined["log"]
