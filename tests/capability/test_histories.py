@@ -31,8 +31,9 @@ MOMENTS = 3
 #: Histories with new random seeds on each run.
 FRESH = 12
 
-#: Only stored entries are validated, all meshes have m = 1, and no cut uses base pins.
-NOT_IN_HISTORIES = [Reason.NOT_HELD, Reason.NEEDS_QUORUM, Reason.BASE_PINS]
+#: Only stored entries are validated, all meshes have m = 1, and no cut uses base pins. What a
+#: runner may write depends on the tree, so only a replica checks it.
+NOT_IN_HISTORIES = [Reason.NOT_HELD, Reason.NEEDS_QUORUM, Reason.BASE_PINS, Reason.CAVEAT_RUNS]
 
 
 @define

@@ -10,7 +10,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_RELEASE, OP_RESULT
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
-from mesh.features.agents.questions import Question
+from mesh.features.agents.questions import Question, threads_of
 from mesh.features.agents.run_ends import RunEnd, recorded_ends
 from mesh.features.agents.usage import Run, RungView, Usage, is_counted, runs_of, total_usage
 from mesh.features.agents.worker_versions import recorded_versions
@@ -100,10 +100,14 @@ def listed_runs(replica: Replica, task: WorknodeId) -> list[Run]:
         return runs
     record = replica.store.worknodes[task]
     state = replica.store.task_state(task)
+    # A run that ends with a question can be as short as a race.
+    askers = {(it.signer, it.question["attempt"]) for it in threads_of(replica, task)}
 
     def has_only_raced(run: Run) -> bool:
         claim = run.claim
         if state.outcomes[claim.at] != task_state.LOST or is_counted(replica, task, run):
+            return False
+        if (replica.author_of(claim.at), claim.attempt) in askers:
             return False
         # Without a release, its machine may be apart, and still running the task.
         is_released = any(it.code == OP_RELEASE and claim.at in it.cites for it in record.steps)

@@ -60,7 +60,8 @@ def require_sound_check(
     Once a person has approved it, that becomes the `reason` in *old_tests* and *old_check*.
     """
     is_repair = delivery["is_repair"]
-    if delivery["is_revert"] and not is_repair:
+    # A node of 0.12.0 does not say.
+    if delivery.get("is_revert") and not is_repair:
         return
     subject = "the repair" if is_repair else "it"
     doubts: list[tuple[OldTests | OldCheck, str]] = []

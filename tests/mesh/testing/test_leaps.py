@@ -100,7 +100,7 @@ def absence_of_a_hub(scene):
     scene.cluster.unlink("a", "b")
     scene.serve(["a", "b"])
     lose_the_hub_with_an_order(scene)
-    scene.sleep(20)
+    scene.sleep(380)
 
 
 @scenario(["hub", "a", "b"], calls=1)
