@@ -6,6 +6,7 @@ import pytest
 
 from tests.mesh.api.sdk import provider
 from tests.mesh.integrations.desk import cost_of
+from tests.mesh.integrations.frameworks import own_event_loop
 from tests.mesh.integrations.model import plan
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -29,11 +30,15 @@ def test_the_jobs_of_a_synchronous_handler_share_a_model_object(m, model, caplog
             loops.add(asyncio.get_running_loop())
             return await super()._completions_create(*args, **kwargs)
 
+    def handle(_):
+        with own_event_loop():
+            return agent.run_sync(plan()).output
+
     loops = set()
     agent = agent_of(Watched("gpt-4o"), emit=emit)
     swarm = m.create("Support", kind="swarm")
     tasks = [m.create("Complaint", under=swarm, retries=0) for _ in range(8)]
-    m.serve(lambda _: agent.run_sync(plan()).output, under=swarm, jobs=4, until_empty=True)
+    m.serve(handle, under=swarm, jobs=4, until_empty=True)
     assert {m.show(it).stage for it in tasks} == {"done"}
     assert (model.paid, len(loops), caplog.messages) == (8, 1, [])
     assert cost_of(m, swarm) == pytest.approx(model.bill.usd, rel=0.01)
