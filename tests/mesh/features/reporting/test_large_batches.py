@@ -101,6 +101,7 @@ async def test_a_batch_hides_no_incident(anna, monkeypatch):
     await anna.do("claim", "bot", node=task)
     await anna.do("done", "bot", node=task)
     looked_at = []
+    monkeypatch.setattr(incidents, "spare_uneventful_tasks", lambda: False)
     monkeypatch.setattr(incidents, "unhandled", lambda _, task: looked_at.append(task) or [])
     await run_batch(anna, 2 * LIMIT)
     await anna.do("causes")
