@@ -121,23 +121,23 @@ def test_a_tenant_without_room_rests_and_needs_no_operator(shop):
 
 
 def test_cheap_tasks_do_not_keep_the_room_from_an_urgent_one(shop):
-    dear = Desk(shop, "dear", cost=100, per="1h")
+    expensive = Desk(shop, "expensive", cost=100, per="1h")
     cheap = Desk(shop, "cheap")
-    dear.order(20)
+    expensive.order(20)
     cheap.order(8, 8, 8, 8)
     shop.serve(jobs=100)
-    shop.until(lambda: dear.done and len(cheap.done) == 4)
+    shop.until(lambda: expensive.done and len(cheap.done) == 4)
     # Each of these reserves $8 of the $48 that are left, and frees nearly all of that at its end.
     for _ in range(6):
         cheap.order(0.01)
         shop.sleep(0.5)
     queued = cheap.order(*[0.01] * 4)
-    urgent = dear.answer.submit(shop.m, 20, priority=0)
+    urgent = expensive.answer.submit(shop.m, 20, priority=0)
     shop.until(lambda: shop.stage(urgent) == "running", 4)
     assert [shop.stage(it) for it in queued].count("ready") >= 3
 
 
-def test_without_a_period_one_dear_run_does_not_strand_the_rest(shop):
+def test_without_a_period_one_expensive_run_does_not_strand_the_rest(shop):
     desk = Desk(shop, cost=1, per="total")
     desk.order(0.1, 0.1, 0.3, 0.1, 0.1, 0.1, 0.1)
     shop.serve()

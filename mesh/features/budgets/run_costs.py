@@ -77,12 +77,12 @@ class Expected(NamedTuple):
     What a handler's latest runs have used, for each unit by itself.
 
     Attributes:
-        dearest: The most, or more if there are few runs.
+        highest: The most, or more if there are few runs.
         likely: The most, but among many runs without the one that has used most.
         typical: The median.
     """
 
-    dearest: Use
+    highest: Use
     likely: Use
     typical: Use
 
@@ -90,10 +90,10 @@ class Expected(NamedTuple):
     def of(cls, samples: Collection[_Sample]) -> Expected:
         tokens, costs = map(sorted, zip(*(it.whole for it in samples), strict=True))
         factor = STOPPED_FACTOR if len(samples) < _FEW else 1
-        dearest = Use(factor * tokens[-1], factor * costs[-1])
+        highest = Use(factor * tokens[-1], factor * costs[-1])
         likely = -2 if 2 * len(samples) >= SAMPLES_MAX else -1
         typical = map(median_low, zip(*(it.use for it in samples), strict=True))
-        return cls(dearest, Use(tokens[likely], costs[likely]), Use(*typical))
+        return cls(highest, Use(tokens[likely], costs[likely]), Use(*typical))
 
 
 def handler_for(store: Store, task: WorknodeId) -> Handler:

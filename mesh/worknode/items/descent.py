@@ -29,7 +29,6 @@ from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import DESCENDANTS, DESCENT
 from mesh.worknode.syntax.text import id_bytes, id_text
 
-#: The default, from the first design.
 GENERATIONS_MAX: Final = 10
 #: Begins the question of a task that is beyond a limit. It is stored, so it must not be reworded.
 LIMIT_QUESTION: Final = "This task is beyond a limit on tasks that create tasks."

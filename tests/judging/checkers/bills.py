@@ -66,7 +66,7 @@ def bill_drops(history: History) -> Findings:
 
 @checker
 def bill_waits(history: History) -> Findings:
-    """No run is at work only while the dearest task would not fit. In the end, all tasks finish."""
+    """Jobs idle only while the most expensive task would not fit. In the end, all tasks finish."""
     for task in history["bill_open"]:
         yield Finding(f"a task is still {task['stage']}: {task['why']}")
     if not history["bill_order"]:

@@ -6,6 +6,7 @@ One call of a handler, from its claim to its outcome.
 - `interruption` decides how async code is cancelled, under trio and under asyncio.
 - `wind_down` says how a run ends at a used-up budget or after SIGTERM, without being cancelled.
 - `doorbell` wakes a `receive` at a message, and `lingering` lets it keep its run.
+- `progress_reports` sends the values of `task.report`.
 - `trace` writes and reads the run's log.
 - `observer` describes a run to telemetry, and `spans` gives OpenTelemetry the creations, runs and
   steps.

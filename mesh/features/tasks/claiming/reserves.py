@@ -38,7 +38,7 @@ from mesh.worknode.resumption.steps import has_steps
 #: this may be. Guesses.
 ASSUMED: Final = Use(tokens=300_000, cost_micros=1_000_000)
 ASSUMED_MAX: Final = 0.2
-#: A new run needs no more than this, so that one dear run bars no handler for good.
+#: A new run needs no more than this, so that one expensive run bars no handler for good.
 NEEDED_MAX: Final = 0.25
 #: But a task without stored steps needs what a typical run has used, up to this.
 TYPICAL_MAX: Final = 0.75
@@ -250,7 +250,7 @@ class Reserves:
             return 0, _assumed(spending)
         can_resume = has_steps(self.node.replica.store, task)
         typical = 0 if can_resume else min(expected.typical.part_of(budget), TYPICAL_MAX)
-        beside_others = max(typical, min(expected.dearest.part_of(budget), NEEDED_MAX))
+        beside_others = max(typical, min(expected.highest.part_of(budget), NEEDED_MAX))
         # Without a period, what is left now is all that there will be.
         if not budget.period_s:
             return typical, beside_others
@@ -293,7 +293,7 @@ class Reserves:
         if (row := node.tasks.row(task)) is None or not row.is_task:
             return 0, True
         expected = self._expected(task)
-        whole = expected.dearest.part_of(spending.budget) if expected else _assumed(spending)
+        whole = expected.highest.part_of(spending.budget) if expected else _assumed(spending)
         is_pythons = bool(expected or row.handler)
         claim = row.holder
         if claim is None or not whole or task in node.tasks.promised:
