@@ -46,7 +46,7 @@ The other files, by subject:
   may hold, and `limits` how large signed data may be. `form` has the checks that all decoders
   share, and `columns` checks register writes in bulk.
 - Validity: `permissions` has the bits of a grant, and `links` indexes the grant chains.
-  `member_scopes` lists the subtrees that they name.
+  `member_scopes` lists the subtrees that they name, and `readers` those that each member reads.
   `validation` takes an entry to its `verdict`, and `revalidation` repeats that after a cut or a
   fork.
 - Joining: `ticket` is the text that admits a node, and `join_keys` pins a ticket's first use.

@@ -21,10 +21,12 @@ from capability.bodies import (
     CAVEAT_GRANTS,
     CAVEAT_ISSUE_BEFORE,
     CAVEAT_OPS,
+    CAVEAT_READS,
     CAVEAT_RUNS,
     CAVEAT_SEQ,
     CAVEAT_SESSION,
     MEMBER,
+    READS_SCOPES,
     RUNS_ONLY,
     SESSION,
     Grant,
@@ -33,7 +35,7 @@ from capability.entry import Header
 from capability.form import Value
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId, root_worknode, worknode_id
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
-from capability.permissions import ALL, DELEGATE, attenuates
+from capability.permissions import ALL, DELEGATE, READ, attenuates
 from capability.verdict import Reason, caveat_reason
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
@@ -80,6 +82,16 @@ class Authority:
         """Whether it is limited to what runs write. `denies` leaves that test to its caller."""
         return RUNS_ONLY in self.caveats
 
+    @property
+    def reads(self) -> bool:
+        """Whether its holder may replicate the log, and read at least the grant's scopes."""
+        return bool(self.perms & READ) or READS_SCOPES in self.caveats
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether it lets its holder read its scopes, and no more."""
+        return not self.perms & READ and READS_SCOPES in self.caveats
+
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
         Return the caveat that forbids a write, or None. Cost: O(caveats).
@@ -99,6 +111,7 @@ class Authority:
             CAVEAT_DEPTH: self.rank,
             CAVEAT_SESSION: session,
             CAVEAT_RUNS: RUNS_ONLY[1],
+            CAVEAT_READS: READS_SCOPES[1],
         }
         for key, value in self.caveats:
             if not _satisfies(key, value, actual[key]):
@@ -116,8 +129,8 @@ def _is_well_formed(key: int, value: Value) -> bool:
     """Whether a caveat is of a known type and has a well-formed value."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
-    if key == CAVEAT_RUNS:
-        return type(value) is int and (key, value) == RUNS_ONLY
+    if key in (CAVEAT_RUNS, CAVEAT_READS):
+        return type(value) is int and (key, value) in (RUNS_ONLY, READS_SCOPES)
     if key == CAVEAT_SESSION:
         return isinstance(value, bytes) and len(value) == WORKNODE_BYTES
     if key in (CAVEAT_OPS, CAVEAT_FIELDS):
@@ -213,6 +226,8 @@ def _too_deep(parent: Authority, child: Grant) -> Reason | None:
 
 def _wider(parent: Authority, child: Grant) -> Reason | None:
     if not attenuates(child.perms, parent.perms):
+        return Reason.WIDER_PERMS
+    if READS_SCOPES in child.caveats and not parent.reads:
         return Reason.WIDER_PERMS
     if child.nbf_ms < parent.nbf_ms or child.exp_ms > parent.exp_ms:
         return Reason.WIDER_TIME

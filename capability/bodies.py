@@ -72,6 +72,9 @@ CAVEAT_ISSUE_BEFORE: Final = 11
 CAVEAT_RUNS: Final = 12
 #: The caveat of the role `runner`. Its value is the version of the rule.
 RUNS_ONLY: Final = (CAVEAT_RUNS, 1)
+CAVEAT_READS: Final = 13
+#: The caveat with which a grant without READ lets its holder read its scopes.
+READS_SCOPES: Final = (CAVEAT_READS, 1)
 
 #: Keys of the limits in a genesis. Absent ones default to the values in `capability.limits`.
 LIMIT_AUTHORITY_SEQ: Final = 1

@@ -147,6 +147,7 @@ class Links:
         "_ranks",
         "acts",
         "genesis",
+        "has_restricted",
         "has_runners",
         "root",
         "roots",
@@ -157,6 +158,8 @@ class Links:
         self.genesis: Genesis | None = None
         #: Whether any grant has ever had the caveat `RUNS_ONLY`.
         self.has_runners = False
+        #: Whether any grant has ever been restricted. Until then, all members read everything.
+        self.has_restricted = False
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()
         self.scopes = MemberScopes(root_worknode(mesh_id))
@@ -293,6 +296,7 @@ class Links:
                 act.confers = result
                 self.scopes.note(result)
                 self.has_runners |= result.runs_only
+                self.has_restricted |= result.is_restricted
                 self._ranks.setdefault(result.audience, set()).add(result.rank)
                 note_above(self._above.setdefault(result.audience, {}), result)
                 if result.akind == JOIN:

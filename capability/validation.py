@@ -23,7 +23,6 @@ from capability.lane import Lane, LaneKey, Path
 from capability.lane_ends import LaneEnds
 from capability.limits import CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
 from capability.links import AuthorityEntry, Links, is_missing
-from capability.permissions import READ
 from capability.rotation import Rotation
 from capability.verdict import Reason, Verdict
 from crdt.classes import define, field
@@ -368,9 +367,7 @@ class Validator:
             ends = (
                 authority.exp_ms
                 for _, authority in grants
-                if authority.akind == MEMBER
-                and authority.perms & READ
-                and not self.cuts.of(authority)
+                if authority.akind == MEMBER and authority.reads and not self.cuts.of(authority)
             )
             cached = max(ends, default=0)
             if grants:

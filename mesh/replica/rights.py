@@ -1,4 +1,4 @@
-"""Checks whether a member's grants cover an operation before it is written."""
+"""Checks what a member's grants let it read, and whether they cover an operation."""
 
 from __future__ import annotations
 
@@ -10,6 +10,26 @@ from capability.ops import OP_CLAIM, Claim, Op
 from capability.verdict import Verdict
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import VALID, authorize_op
+
+
+def may_read(replica: Replica, member: NodeKey, item: WorknodeId, wall_ms: int) -> bool:
+    """
+    Whether *member* may read *item* with its subtree. The item's ancestors do not count.
+
+    A member is chosen, counted or awaited for an item only if this holds. In a mesh that restricts
+    nobody, it holds for any key.
+    """
+    entry_store = replica.entry_store
+    if not entry_store.ledger.links.has_restricted:
+        return True
+    store = entry_store.store
+    subtrees = entry_store.readers.of(member, wall_ms)
+    return store.root in subtrees or store.authorization_origins().is_within(item, (*subtrees,))
+
+
+def reads_all(replica: Replica, member: NodeKey, wall_ms: int) -> bool:
+    """Whether *member* is a full reader. A duty that concerns the whole mesh needs that."""
+    return may_read(replica, member, replica.store.root, wall_ms)
 
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:

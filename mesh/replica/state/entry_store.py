@@ -26,6 +26,7 @@ from capability.entry import (
 )
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Change, Ledger
+from capability.readers import Readers
 from capability.verdict import Verdict
 from capability.verifier import data_of
 from crdt.classes import define, field
@@ -83,6 +84,7 @@ class EntryStore:
     #: Decodes entry bodies (`capability.verifier`).
     data_of: Callable[[Entry], Data | None] = data_of
     fold: Fold = field(init=False)
+    readers: Readers = field(init=False)
     #: Stored but not committed, so not yet available from the reader.
     uncommitted: dict[int, Entry] = field(factory=dict)
     recent: dict[int, Entry] = field(factory=dict)
@@ -121,6 +123,7 @@ class EntryStore:
     witnesses: Witnesses = field(factory=Witnesses)
 
     def __attrs_post_init__(self) -> None:
+        self.readers = Readers(self.ledger)
         self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
         self.parked_runs = ParkedRuns(self.data_at)
         self.claims = OwnClaims(self.store, self.author)

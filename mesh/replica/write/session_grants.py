@@ -22,7 +22,7 @@ from capability.ids import ZERO_ID, NodeKey, WorknodeId
 from capability.keys import SeedSigner
 from capability.links import AuthorityEntry
 from capability.ops import Create, Op
-from capability.permissions import DELEGATE, READ
+from capability.permissions import DELEGATE
 from capability.verdict import Verdict
 from crdt.classes import define, field
 from crdt.hlc import COUNTER_BITS, milliseconds
@@ -235,7 +235,7 @@ class SessionGrants:
         """
         counting = self.entry_store.ledger.grants_to(self.author)
         if counting is not self._presented_from:
-            member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
+            member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.reads)
             longest = max(member_grants, key=lambda candidate: candidate.exp_ms, default=None)
             self._presented_from = counting
             self._presented = longest.leaf if longest is not None else b""
@@ -247,7 +247,7 @@ class SessionGrants:
 
         They are ordered by expiry, latest first.
         """
-        member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
+        member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.reads)
         first = sorted(
             islice(member_grants, MEMBERSHIPS_MAX), key=lambda candidate: -candidate.exp_ms
         )
