@@ -8,9 +8,10 @@ from tests.bench.capacity import report
 from tests.bench.capacity.homes import aged_home
 from tests.bench.capacity.nodes import CURRENT, Node
 from tests.bench.capacity.trial import Plan, next_hold, next_machines, run_trial
-from tests.bench.capacity.workload import SERVE, Result, Trial
+from tests.bench.capacity.workload import DESIGN, SERVE, Result, Trial
 from tests.bench.replica_cost.__main__ import compare
 from tests.bench.replica_cost.node import Load
+from tests.released.release import LATEST
 
 _WORK = {
     "aged_tasks": 9,
@@ -51,6 +52,20 @@ def test_the_node_copies_its_share_of_the_files_of_replayed_python_agents(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize("version", [CURRENT, LATEST])
+def test_the_node_takes_the_progress_and_costs_of_machines_that_share_its_backlog(
+    tmp_path, version
+):
+    aged = aged_home(tmp_path, version, DESIGN, 20, recorded=4)
+    trial = run_trial(aged, tmp_path, Plan(seconds=6, machines=[3], jobs=2))
+    assert trial.replayed[0] >= 0.8 * trial.replayed[1]
+    relayed, sent = trial.gossip
+    assert sent >= 30
+    assert relayed >= 0.9 * sent
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_the_cost_of_a_replica_is_measured_for_each_variant(tmp_path):
     aged = aged_home(tmp_path, CURRENT, "kilobyte", 20, recorded=4)
     costs = compare(aged, Load(machines=3, seconds=10, slow=0.4, agents=100), tmp_path)
@@ -67,18 +82,20 @@ def test_the_search_ends_near_the_limit(limit, near):
     steps = []
     while (machines := next_machines(steps, near, 399)) is not None:
         steps.append(_step(machines, limit=limit))
-        assert len(steps) < 14
+        assert len(steps) < 16
     served = max((step.agents for step in steps if step.keeps_up), default=0)
-    assert served <= 100 * min(limit, 399) <= 1.1 * served
+    assert served <= 100 * min(limit, 399) <= 1.05 * served
 
 
-@pytest.mark.parametrize(("limit", "tried"), [(100, [100]), (95, [100, 90]), (80, [100, 90, 74])])
-def test_only_a_size_that_was_held_counts_as_served(limit, tried):
-    steps = [_step(machines, limit=100) for machines in (74, 100, 110)]
+@pytest.mark.parametrize("limit", [1, 12, 55, 69, 80, 95, 100])
+def test_the_holds_find_the_limit_to_within_five_percent(limit):
+    steps = [_step(machines, limit=100) for machines in (74, 100, 104)]
     while machines := next_hold(steps):
         steps.append(_step(machines, limit=limit, is_held=True))
-    assert [step.machines for step in steps[3:]] == tried
-    assert f"| a | {100 * tried[-1]:,} |" in report.tables({"a": Trial(steps=steps, **_WORK)})
+        assert len(steps) < 15
+    served = max(step.machines for step in steps if step.is_held and step.keeps_up)
+    assert served <= limit <= 1.05 * served
+    assert f"| a | {100 * served:,} |" in report.tables({"a": Trial(steps=steps, **_WORK)})
 
 
 def test_the_report_names_the_last_step_within_the_limit():

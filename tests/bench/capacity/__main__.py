@@ -6,7 +6,7 @@ into a home, as its history, and then to the running node, as the work of N othe
 100 agents that finish a task a minute, and the node runs 20 with real workers. N grows until
 replication lag or the delay of local calls reaches one second (99th percentile), or until the
 search index is ten seconds behind, or a search waits that long. The greatest N is then held for two
-minutes, and lowered until the node keeps up for that long.
+minutes. Further holds find the most that the node serves for that long, to within 5 %.
 
 Tasks are tiny in the modes `plain` and `land`. In `kilobyte`, which uses no git, each has a
 description and a result of that size. These three are tasks of `mesh work`, of which each other
@@ -16,7 +16,11 @@ The mode `serve` is harder. Python agents run tasks of a minute under a hard bud
 and a result of a kilobyte, and attach a file. The node runs 100 of them, and must copy its share of
 the other machines' files within 30 s.
 
-Building a home takes up to 20 minutes, and each trial about five.
+The mode `design` is the design's whole load. Each of those agents also reports its progress ten
+times a second, and the cost of six model calls for each task. All machines share one backlog, in
+which each keeps 20 tasks waiting.
+
+Building a home takes up to 20 minutes, and each trial about 15.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ from tests.bench.capacity import report
 from tests.bench.capacity.homes import aged_home
 from tests.bench.capacity.nodes import CURRENT, MODES
 from tests.bench.capacity.trial import Plan, run_trial
+from tests.bench.capacity.workload import PYTHON_MODES
 from tests.bench.measure import machine
 from tests.released.release import LATEST
 
@@ -47,7 +52,7 @@ def main(arguments: Sequence[str]) -> None:
     )
     add = parser.add_argument
     add("--versions", nargs="+", choices=(CURRENT, LATEST), default=(CURRENT, LATEST))
-    add("--modes", nargs="+", choices=MODES, default=("kilobyte", "serve"))
+    add("--modes", nargs="+", choices=MODES, default=PYTHON_MODES)
     add("--tasks", type=int, default=100_000, help="finished tasks in each home")
     add("--keep", type=Path, metavar="FOLDER", help="keep recordings and homes, and reuse them")
     add("--machines", nargs="+", type=int, default=(), metavar="N", help="run only these N")

@@ -35,14 +35,14 @@ from tests.bench.capacity.nodes import (
     settle,
 )
 from tests.bench.capacity.replay import Recording
-from tests.bench.capacity.workload import AGENTS, SERVE, TASK_S
+from tests.bench.capacity.workload import AGENTS, PYTHON_MODES, TASK_S
 from tests.released.release import LATEST
 
 #: The limit on the CPU time for writing a home's history.
 BUILD_S_MAX: Final = 1_200.0
 #: The short tasks that precede the round. As many come at once, so that no job waits for its next.
 _FIRST_TASKS: Final = 4
-#: The hard budget of the mode `serve`, in US dollars. It is never reached.
+#: The hard budget of the Python agents, in US dollars. It is never reached.
 _BUDGET: Final = 1_000_000
 
 
@@ -56,14 +56,15 @@ def record(version: str, mode: str, tasks: int) -> Recording:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         with linked(Path(folder), COPIES, version) as nodes:
             origin = nodes[0]
-            project, ends = Project(origin, Path(folder, "project"), mode), []
-            if mode == SERVE:
+            project, ends = Project(origin, Path(folder, "project"), mode, is_recorded=True), []
+            if mode in PYTHON_MODES:
                 origin.ask("budget_set", node="/", cost=_BUDGET, hard=True)
             with project.worker(jobs):
                 for count in (_FIRST_TASKS, tasks):
                     began_s = time.monotonic()
                     for number in range(count):
-                        due_s = began_s + (number - _FIRST_TASKS) * pause_s
+                        waiting = MODES[mode].waiting_tasks if number >= jobs else 0
+                        due_s = began_s + (number - _FIRST_TASKS - waiting) * pause_s
                         time.sleep(max(0, due_s - time.monotonic()))
                         project.add(min(jobs, count) * pause_s)
                     project.wait_until_done()

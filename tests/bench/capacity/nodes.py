@@ -19,9 +19,11 @@ from mesh.storage import Home
 from tests import waiting
 from tests.bench.capacity.workload import (
     AGENTS,
+    DESIGN,
     KILOBYTE,
     LOCAL_AGENTS,
     LOG_BYTES,
+    PYTHON_MODES,
     RESULT_BYTES,
     SERVE,
     TITLE_BYTES,
@@ -63,6 +65,7 @@ class Mode(NamedTuple):
         recorded_jobs: The tasks that run at once in the recording, which sets their length.
         recorded_tasks: The tasks of a round.
         local_jobs: The agents of the node under test.
+        waiting_tasks: The ready tasks that each machine keeps in a backlog that all share.
     """
 
     options: tuple[str, ...] = ()
@@ -71,16 +74,20 @@ class Mode(NamedTuple):
     recorded_jobs: int = 4
     recorded_tasks: int = 48
     local_jobs: int = LOCAL_AGENTS
+    waiting_tasks: int = 0
 
+
+# Its round has three minutes in which all jobs are busy.
+_PYTHON: Final = Mode(
+    description_bytes=KILOBYTE, recorded_jobs=AGENTS, recorded_tasks=400, local_jobs=AGENTS
+)
 
 MODES: Final = {
     "plain": Mode((), _PLAIN),
     "kilobyte": Mode((), _WORDY, KILOBYTE),
     "land": Mode(("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
-    # Its round has three minutes in which all jobs are busy.
-    SERVE: Mode(
-        description_bytes=KILOBYTE, recorded_jobs=AGENTS, recorded_tasks=400, local_jobs=AGENTS
-    ),
+    SERVE: _PYTHON,
+    DESIGN: _PYTHON._replace(waiting_tasks=20),
 }
 
 
@@ -203,12 +210,24 @@ def settle(nodes: Sequence[Node]) -> int:
 
 
 class Project:
-    """A project with its own repository, and the worker that runs its tasks."""
+    """
+    A project with its own repository, and the worker that runs its tasks.
 
-    def __init__(self, node: Node, folder: Path, mode: str) -> None:
+    If the mode has a shared backlog, the worker serves the whole mesh. The tasks of a project that
+    *is_recorded* are then below the root, which is the same item for all machines that replay them.
+    Any other project's are more urgent, so that its worker leaves the replayed ones to the script.
+    """
+
+    def __init__(self, node: Node, folder: Path, mode: str, *, is_recorded: bool = False) -> None:
         folder.mkdir()
         self._node, self._mode, self._clone = node, mode, clone(make_origin(folder), "clone")
-        self.id = node.ask("create", title=folder.name, kind="project")["id"]
+        is_shared = bool(MODES[mode].waiting_tasks)
+        if is_shared and is_recorded:
+            self.id = "/"
+        else:
+            self.id = node.ask("create", title=folder.name, kind="project")["id"]
+        self._served = "/" if is_shared else self.id
+        self._urgency = {"priority": "high"} if is_shared and not is_recorded else {}
         self.tasks: list[str] = []
         self._starts = folder / "starts"
         self._starts.touch()
@@ -222,9 +241,11 @@ class Project:
         """Create a task whose command takes this long."""
         title = f"{seconds:g} {text(TITLE_BYTES)}"[:TITLE_BYTES]
         size = MODES[self._mode].description_bytes
-        if self._mode == SERVE:
+        if self._mode in PYTHON_MODES:
             more = {"under": self.id, "input": json.dumps({"seconds": seconds, "text": text(size)})}
-            [created] = self._node.ask("values_create", tasks=[[title, more]])["created"]
+            [created] = self._node.ask("values_create", tasks=[[title, more | self._urgency]])[
+                "created"
+            ]
         else:
             more = {"description": text(size)} if size else {}
             created = self._node.ask("create", title=title, under=self.id, answer="short", **more)
@@ -232,13 +253,13 @@ class Project:
 
     @contextmanager
     def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
-        start = self._handler if self._mode == SERVE else self._mesh_work
+        start = self._handler if self._mode in PYTHON_MODES else self._mesh_work
         with start(jobs) as self._worker:
             yield self._worker
 
     def _handler(self, jobs: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
         program = Node(self._node.home, self._node.version, ("-m", "tests.bench.capacity.handler"))
-        return program.spawn(self.id, str(jobs), str(self._starts.parent))
+        return program.spawn(self._mode, self._served, str(jobs), str(self._starts.parent))
 
     def _mesh_work(self, jobs: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
         options, script, *_ = MODES[self._mode]

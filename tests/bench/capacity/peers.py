@@ -8,8 +8,11 @@ confirm claims at once, and always report equal roots, so the node does no anti-
 
 The neighbours are busy too, so they send their entries in bursts.
 
-The recorded confirmations of a file usually arrive before the node would copy it. In the mode
-`serve`, they are left out for the files that placement gives to the node, which must copy them.
+The recorded confirmations of a file usually arrive before the node would copy it. With Python
+agents, they are left out for the files that placement gives to the node, which must copy them.
+
+In the mode `design`, each machine also gossips the progress and the running costs of the tasks that
+it holds. A node does that once a second, however often its agents report.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ import hashlib
 import os
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from itertools import count
 from random import Random
 from typing import Any, Final
 
@@ -26,12 +30,14 @@ from attrs import define, evolve, field
 
 from capability.entry import LANE_DATA
 from capability.keys import SeedSigner
+from crdt.hlc import COUNTER_BITS
 from mesh.channel import Channel, Closed
 from mesh.channel import Message as Data
 from mesh.core.limits import BEAT_MS, MESSAGE_BYTES_MAX
 from mesh.core.version import SOFTWARE
 from mesh.engine import hello
 from mesh.engine.wire import decode_message, encode_message
+from mesh.features.budgets.running_totals import LOG_MS
 from mesh.gossip.broadcast import batches
 from mesh.gossip.bursts import BURST_MS
 from mesh.gossip.limits import HAVE_INTERVAL_MS, VIEW_MAX
@@ -52,13 +58,23 @@ from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.storage import Home
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
+from mesh.swarm.meters import Totals
+from mesh.swarm.progress import DELTA_MS, FULL_MS, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
 from mesh.transfer.packs import PREFIX_BYTES, encode_pack
 from mesh.transfer.placement import copy_delay_s
 from tests.bench.capacity.history import AgedHome, signer_of
 from tests.bench.capacity.replay import Author, Log, Player, Script
-from tests.bench.capacity.workload import AGENTS, SERVE, TASK_S
+from tests.bench.capacity.workload import (
+    AGENTS,
+    CALL_MICROS,
+    CALL_TOKENS,
+    DESIGN,
+    MODEL_CALLS,
+    PYTHON_MODES,
+    TASK_S,
+)
 from tests.bench.measure import SEED
 
 #: The dialling side of a link sends the pings.
@@ -108,6 +124,20 @@ class _Link:
             self.flush()
 
 
+def _gossip_of(player: Player, author: bytes, *, is_full: bool) -> tuple[Report, Totals]:
+    """Return a machine's progress and running costs, which include runs that have just ended."""
+    now_ms = wall_ms()
+    percents = {
+        task: min(99, int((now_ms - began_ms) / TASK_S / 10))
+        for task, began_ms in player.running.items()
+    }
+    progress = tuple((task, now_ms << COUNTER_BITS, it) for task, it in percents.items())
+    calls = {task: MODEL_CALLS for task, ended_ms in player.ended if now_ms - ended_ms < LOG_MS}
+    calls |= {task: percent * MODEL_CALLS // 100 for task, percent in percents.items()}
+    runs = tuple((task, 1, n * CALL_TOKENS, n * CALL_MICROS) for task, n in calls.items() if n)
+    return Report(author, now_ms, is_full, progress), Totals(author, now_ms, runs)
+
+
 class Peers:
     """
     The other machines of an aged home's mesh.
@@ -119,6 +149,8 @@ class Peers:
         most: The most machines that can be played.
         served: The hashes of the files that the node has asked for.
         uncopied_s: When each file that the node has yet to copy was attached, by hash.
+        gossip_sent: The messages with progress or running costs so far.
+        gossip_relayed: Those of them that the node has accepted and passed on.
     """
 
     def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
@@ -137,10 +169,12 @@ class Peers:
         self.written, self.most = 0, len(self._authors)
         self.served: set[bytes] = set()
         self.uncopied_s: dict[bytes, float] = {}
+        self.gossip_sent = self.gossip_relayed = 0
+        self._has_gossip = home.mode == DESIGN
         self._node_key = SeedSigner(Home.open(home.path).seed()).public
         #: The entries of the round that a new machine may skip.
         self._skipped = range(len(self._script.round))
-        if home.mode == SERVE:
+        if home.mode in PYTHON_MODES:
             self._log.leaves_copy = self._leaves_copy
             # A long round is joined once its jobs are busy, which takes far fewer entries.
             ramp = self._script.ramp
@@ -217,10 +251,24 @@ class Peers:
     async def play(self, machines: int) -> None:
         """Send the entries of this many machines at random times, until cancelled."""
         rate, due_s = self.rate(machines), trio.current_time()
-        while machines:
-            due_s += self._random.expovariate(rate)
-            await trio.sleep_until(due_s)
-            self._write(self._players[self._random.randrange(machines)], due_s)
+        async with trio.open_nursery() as nursery:
+            for number in range(machines) if self._has_gossip else ():
+                nursery.start_soon(self._gossip, number)
+            while machines:
+                due_s += self._random.expovariate(rate)
+                await trio.sleep_until(due_s)
+                self._write(self._players[self._random.randrange(machines)], due_s)
+
+    async def _gossip(self, number: int) -> None:
+        signer, link = self._authors[number].signer, self._links[number % _SOURCES]
+        began_s = trio.current_time() + self._random.uniform(0, DELTA_MS / 1000)
+        for turn in count():
+            await trio.sleep_until(began_s + turn * DELTA_MS / 1000)
+            is_full = turn % (FULL_MS // DELTA_MS) == 0
+            for message in _gossip_of(self._players[number], signer.public, is_full=is_full):
+                signature = signer.sign(message.signed_bytes(self._log.mesh_id))
+                link.send(evolve(message, signature=signature))
+                self.gossip_sent += 1
 
     def _write(self, player: Player, due_s: float) -> None:
         entry = player.write(wall_ms())
@@ -278,11 +326,17 @@ class Peers:
             self.uncopied_s.pop(digest, None)
         return encode_pack(files) if is_pack else files[0]
 
+    def _observe(self, message: Push | Report | Totals) -> None:
+        if isinstance(message, Push):
+            due = filter(None, (self.due_s.pop(entry, None) for entry in message.entries))
+            self.lags_s += [trio.current_time() - due_s for due_s in due]
+        elif message.author != self._node_key:
+            self.gossip_relayed += 1
+
     def _handle(self, link: _Link, message: Any) -> None:
         match message:
-            case Push(entries) if link.key == self._observer.public:
-                due = filter(None, (self.due_s.pop(entry, None) for entry in entries))
-                self.lags_s += [trio.current_time() - due_s for due_s in due]
+            case Push() | Report() | Totals() if link.key == self._observer.public:
+                self._observe(message)
             case Beat():
                 link.accepted.set()
             case Roots(auth_root, data_root, nonce):

@@ -30,7 +30,7 @@ from capability.ids import (
 )
 from capability.keys import SeedSigner
 from capability.limits import HEADS_MAX
-from capability.ops import OP_RESULT, Create
+from capability.ops import OP_RESULT, Claim, Create, Result
 from crdt.codec import encode
 from crdt.hlc import COUNTER_BITS
 
@@ -43,6 +43,8 @@ _BODY_START: Final = b"\x97"
 _SHORT: Final = 8
 #: The end of a file is replaced by this many random bytes, which gives it a new hash.
 _SALT_BYTES: Final = 8
+#: Twice the tasks that a machine ends in a minute.
+_ENDED_MAX: Final = 200
 
 
 @frozen
@@ -79,6 +81,7 @@ class _Template:
         fresh: The nonces and hashes that occur here for the first time.
         files: (item, hash) for each operation that names an attached file.
         items: The items that the entry writes to.
+        runs: (task, whether it begins) for each claim and result.
     """
 
     entry: Entry
@@ -90,6 +93,7 @@ class _Template:
     fresh: list[bytes]
     files: list[tuple[bytes, bytes]]
     items: tuple[bytes, ...]
+    runs: list[tuple[bytes, bool]]
 
 
 def _spellings(item: bytes) -> tuple[bytes, ...]:
@@ -128,8 +132,10 @@ class Script:
 
     def _template(self, encoded: bytes, *, is_setup: bool) -> _Template:
         entry, known = decode_entry(encoded), self._known
-        data, creates, fresh = decode_data(entry.body), [], []
+        data, creates, fresh, runs = decode_data(entry.body), [], [], []
         for op in filter(None, (parse_op(data, index) for index in range(len(data.ops)))):
+            if isinstance(op.payload, Claim | Result):
+                runs.append((op.node, isinstance(op.payload, Claim)))
             if not isinstance(create := op.payload, Create):
                 continue
             # Other nonces are kept, as they may be derived from a name. Their items still get new
@@ -148,9 +154,8 @@ class Script:
         pieces = _split(tables, known)
         known.add(entry.id)
         files = [(item, found) for item, found in hashes if found in self.recording.blobs]
-        return _Template(
-            entry, data.session, data.refs, data.nheads, pieces, creates, fresh, files, data.nodes
-        )
+        head = (entry, data.session, data.refs, data.nheads)
+        return _Template(*head, pieces, creates, fresh, files, data.nodes, runs)
 
 
 @define(eq=False)
@@ -219,7 +224,13 @@ def _salted(content: bytes, salt: bytes) -> bytes:
 
 
 class Player:
-    """One machine's endless replay: the setup, and then round after round."""
+    """
+    One machine's endless replay: the setup, and then round after round.
+
+    Attributes:
+        running: When each task that the machine holds was claimed, in wall ms.
+        ended: Its last tasks, and when each ended.
+    """
 
     def __init__(self, script: Script, log: Log, authors: Sequence[Author]) -> None:
         self._log, self._blobs = log, script.recording.blobs
@@ -229,6 +240,8 @@ class Player:
         self._rename(root_worknode(script.recording.mesh_id), root_worknode(log.mesh_id))
         self._salts: dict[bytes, bytes] = {}
         self._origin = authors[0]
+        self.running: dict[bytes, int] = {}
+        self.ended: deque[tuple[bytes, int]] = deque(maxlen=_ENDED_MAX)
         #: The recorded ids of the files that are left to the node under test.
         self._left: set[bytes] = set()
         self._recent: deque[bytes] = deque(maxlen=HEADS_MAX)
@@ -271,6 +284,11 @@ class Player:
             if old in template.fresh:
                 is_left = log.leaves_copy(author.signer.public, new[old])
                 (self._left.add if is_left else self._left.discard)(item)
+        for item, begins in template.runs:
+            if begins:
+                self.running[new[item]] = wall_ms
+            elif self.running.pop(new[item], None):
+                self.ended.append((new[item], wall_ms))
         refs, nheads = [new[ref] for ref in template.refs], template.nheads
         # A confirmation that was left out is only ever a head, so any other entry can replace it.
         unnamed = (entry for entry in self._recent if entry not in refs)

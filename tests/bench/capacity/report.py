@@ -31,9 +31,11 @@ def markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 def _capacity(runs: Sequence[Result]) -> tuple[str, str]:
     """Return the most agents that were served in time, in a hold if any, and the fewest not."""
     held = [run for run in runs if run.is_held]
-    served = [f"{run.agents:,}" for run in held or runs if run.keeps_up]
-    failed = [f"{run.agents:,}" for run in runs if not run.keeps_up]
-    return served[-1] if served else "none", failed[0] if failed else "not reached"
+    served = max((run.agents for run in held or runs if run.keeps_up), default=0)
+    failed = min(
+        (run.agents for run in runs if run.agents > served and not run.keeps_up), default=0
+    )
+    return f"{served:,}" if served else "none", f"{failed:,}" if failed else "not reached"
 
 
 def tables(results: Results) -> str:
@@ -46,6 +48,7 @@ def tables(results: Results) -> str:
             f"{trial.entries_per_task:.1f}",
             *(f"{done:,} of {due:,}" for done, due in (trial.replayed, trial.local)),
             f"{trial.copies:,}",
+            "{:,} of {:,}".format(*trial.gossip),
         )
         for name, trial in results.items()
     ]
@@ -65,6 +68,7 @@ def tables(results: Results) -> str:
     top = (
         *("", "Agents served", "Overloaded at", "Finished tasks before", "Entries per task"),
         *("Replayed tasks completed", "Local tasks completed", "Files copied"),
+        "Progress and costs relayed",
     )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),

@@ -20,7 +20,7 @@ from attrs import define, evolve, field
 from mesh.api.socket.server import LOAD_S
 from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.history import AgedHome
-from tests.bench.capacity.nodes import CURRENT, Node, Project, wait_until
+from tests.bench.capacity.nodes import MODES, Node, Project, wait_until
 from tests.bench.capacity.peers import Peers
 from tests.bench.capacity.workload import LAG_S_MAX, LOCAL_AGENTS, TASK_S, Result, Trial
 from tests.bench.measure import cpu_s, percentile, rss_bytes
@@ -35,7 +35,7 @@ _WARM_S: Final = LOAD_S + 5
 _HOPELESS_S: Final = 3 * LAG_S_MAX
 #: The search ends when the fewest agents that overload the node are at most this many times the
 #: most that it serves.
-_PRECISION: Final = 1.1
+_PRECISION: Final = 1.05
 #: The factor between the first two sizes. It is squared with each further step in one direction.
 _STRIDE: Final = 1.2
 
@@ -57,6 +57,8 @@ class _LocalAgents:
         # The first tasks end one after another, as if the jobs had been running for a while.
         for number in range(jobs):
             projects[number % _WORKERS].add(round(TASK_S * number / jobs, 1))
+        for number in range(jobs if MODES[mode].waiting_tasks else 0):
+            projects[number % _WORKERS].add(TASK_S)
         with ExitStack() as stack:
             for project in projects:
                 stack.enter_context(project.worker(jobs // _WORKERS))
@@ -108,10 +110,16 @@ def next_machines(steps: Sequence[Result], near: int, most: int) -> int | None:
 
 
 def next_hold(steps: Sequence[Result]) -> int | None:
-    """Return the size to hold: the greatest that was served, and less after each failed hold."""
+    """Return the size to hold: the greatest that was served, less until one holds, then bisect."""
     if not (held := [step for step in steps if step.is_held]):
         return max((step.machines for step in steps if step.keeps_up), default=None)
-    return None if held[-1].keeps_up else int(held[-1].machines / _PRECISION ** len(held)) or None
+    served = max((step.machines for step in held if step.keeps_up), default=0)
+    failed = [step.machines for step in steps if step.machines > served and not step.keeps_up]
+    if not served:
+        return int(held[-1].machines / min(2, _STRIDE ** len(held))) or None
+    if not failed or min(failed) <= max(_PRECISION * served, served + 1):
+        return None
+    return (served + min(failed)) // 2
 
 
 def _size(step: Result) -> int:
@@ -124,8 +132,9 @@ def _p99(values: Sequence[float]) -> float:
 
 def _indexed_tasks(node: Node) -> int:
     """Count the tasks that the index file has or holds. A query would first bring it up to date."""
-    held = " UNION SELECT id FROM held" if node.version == CURRENT else ""
-    query = f"SELECT count(*) FROM (SELECT id FROM item WHERE kind = 'task'{held})"
+    query = (
+        "SELECT count(*) FROM (SELECT id FROM item WHERE kind = 'task' UNION SELECT id FROM held)"
+    )
     with closing(
         sqlite3.connect(f"{(node.home / 'index.db').as_uri()}?mode=ro", uri=True)
     ) as index:
@@ -262,4 +271,5 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         replayed=(replayed, peers.tasks_due),
         local=(own, local.created),
         copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
+        gossip=(peers.gossip_relayed, peers.gossip_sent),
     )

@@ -14,13 +14,21 @@ AGENTS: Final = 100
 TASK_S: Final = 60.0
 #: The agents of the node under test. With more, their git commands starve it on two cores.
 LOCAL_AGENTS: Final = 20
-#: The mode of the Python agents in `handler.py`. The other modes run `mesh work`.
+#: The modes of the Python agents in `handler.py`. The other modes run `mesh work`.
 SERVE: Final = "serve"
+DESIGN: Final = "design"
+PYTHON_MODES: Final = (SERVE, DESIGN)
+#: In the mode `design`, an agent reports its progress this often, and calls a model this many times
+#: for each task.
+REPORT_S: Final = 0.1
+MODEL_CALLS: Final = 6
+CALL_TOKENS: Final = 1_000
+CALL_MICROS: Final = 2_000
 #: The limit on replication lag and on the delay of local calls, at the 99th percentile.
 LAG_S_MAX: Final = 1.0
 #: The limit on how far the search index is behind, and on the wait of the first search.
 INDEX_S_MAX: Final = 10.0
-#: The limit on how long a file has waited for the node's copy, in the mode `serve`.
+#: The limit on how long a file has waited for the node's copy, with Python agents.
 COPY_S_MAX: Final = 30.0
 TITLE_BYTES: Final = 40
 RESULT_BYTES: Final = 200
@@ -93,6 +101,7 @@ class Trial:
         replayed: The other machines' tasks that it saw completed, and those due by their entries.
         local: Its own workers' completed tasks, and those that they were given meanwhile.
         copies: The other machines' files that it has fetched.
+        gossip: Their messages with progress or running costs that it relayed, and those sent.
     """
 
     steps: list[Result]
@@ -101,3 +110,4 @@ class Trial:
     replayed: tuple[int, int]
     local: tuple[int, int]
     copies: int
+    gossip: tuple[int, int] = (0, 0)
