@@ -10,7 +10,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -22,6 +22,8 @@ from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 TASKS = 200
 #: Only ends a hanging test; a run takes 40 s on a busy machine.
 TIMEOUT_S = 240
+#: How long a command may take to stop.
+STOP_S = 30
 
 
 def states(project: Path) -> Counter[str]:
@@ -35,20 +37,36 @@ def states(project: Path) -> Counter[str]:
 @contextmanager
 def command(machine: Machine, *arguments: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "LOG": str(log)}
-    process = subprocess.Popen(
+    with subprocess.Popen(
         [sys.executable, "-m", "cli", "--home", str(machine.home), *arguments],
         env=environment,
         stdout=subprocess.DEVNULL,
-    )
-    try:
-        yield process
-    finally:
-        process.terminate()
-        process.wait(30)
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+            try:
+                process.wait(STOP_S)
+            finally:
+                process.kill()
+
+
+def diagnosis(machine: Machine, project: Path, log: Path) -> str:
+    """Say how far the work is, and whether the node computes, or waits for a lock or the disk."""
+    lines = [str(states(project)), f"last tasks: {log.read_text().splitlines()[-15:]}"]
+    for thread in Path(f"/proc/{machine.pid}/task").glob("*"):
+        with suppress(OSError):
+            state = (thread / "stat").read_text().rpartition(")")[2].split()[0]
+            lines.append(f"node thread {thread.name}: {state} {(thread / 'wchan').read_text()}")
+    dump = [sys.executable, "-m", "profiling.sampling", "dump", "--all-threads", str(machine.pid)]
+    stacks = subprocess.run(dump, capture_output=True, text=True, timeout=STOP_S, check=False)
+    logged = (machine.home / "node.log").read_text().splitlines()[-5:]
+    return "\n".join([*lines, stacks.stdout, stacks.stderr, *logged])
 
 
 @pytest.mark.full
-@pytest.mark.timeout(TIMEOUT_S + 60)
+@pytest.mark.timeout(TIMEOUT_S + 60 + 3 * STOP_S)
 def test_twenty_agents_do_each_task_once_despite_bridge_faults(
     running: Machine, tmp_path: Path
 ) -> None:
@@ -80,7 +98,7 @@ def test_twenty_agents_do_each_task_once_despite_bridge_faults(
                     running.ok("up", *LOOPBACK_ONLY)
                     is_restarted = True
                 while bridge.poll() is None and states(project) != {"completed": TASKS}:
-                    assert time.monotonic() < deadline_s, (states(project), log.read_text()[-500:])
+                    assert time.monotonic() < deadline_s, diagnosis(running, project, log)
                     time.sleep(0.2)
     lines = [line.split() for line in log.read_text().splitlines()]
     done = Counter(task for task, _ in lines)
