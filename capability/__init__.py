@@ -39,8 +39,8 @@ The other files, by subject:
 - Keys: `keys` signs and verifies, and rejects a library that misjudges the `edge_cases`. `verifier`
   lets the simulator replace verification. `recovery` derives the recovery key from its code, and
   `passphrase` encrypts files.
-- Encryption, which no node writes yet: `tree_keys` derives the key of each subtree, `key_shares`
-  gives one to a member, and `boxes` has the body of an encrypted entry.
+- Encryption: `tree_keys` derives the key of each subtree, `key_shares` gives one to a member,
+  `epochs` says which keys are safe to use, and `boxes` has the body of an encrypted entry.
 - Formats: `ids` derives identifiers, and `genesis` builds the first entry. `bodies` encodes the
   genesis, grants and pins, and `reserved` the other authority entries. `values` says what a field
   may hold, and `limits` how large signed data may be. `form` has the checks that all decoders

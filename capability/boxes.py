@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hmac
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, groupby
 from typing import Final, NamedTuple
 
@@ -23,6 +23,7 @@ from nacl.bindings import (
 from nacl.exceptions import CryptoError
 
 from capability.data_body import Data, build_data, encode_data, parse_op, read_data
+from capability.entry import KIND_ENCRYPTED, Entry
 from capability.errors import FormError
 from capability.form import Value, array, binary, decode_body, encode_body, fixed, record, unsigned
 from capability.ids import NodeKey
@@ -39,6 +40,8 @@ _STORED: Final = b"\0"
 _DEFLATED: Final = b"\1"
 #: Shorter contents seldom shrink, since they are mostly ids. A guess.
 _DEFLATED_BYTES_MIN: Final = 128
+#: The header of an array of six fields. A plain body has seven.
+_FIRST_BYTE: Final = b"\x96"
 
 
 class Position(NamedTuple):
@@ -90,12 +93,34 @@ class Opened:
         ops: None where the operation is malformed, or its box did not open.
         keys: The key of each operation's box; None where it did not open. A rewrite must use them
             again, or it could give an operation to other readers.
-        plain: The body that was encrypted, if all of it has opened and can be put together.
+        single: The body with the tables of its box, if it has only one, and that has opened.
     """
 
+    frame: Data
     ops: tuple[Op | None, ...]
     keys: tuple[ItemKey | None, ...]
-    plain: Data | None
+    single: Data | None
+
+    def data(self) -> Data:
+        """Return one body for all boxes. What has no effect for this reader is padding."""
+        frame = self.frame
+        tables = build_data(self.ops)
+        head = frame.session, frame.refs, frame.nheads, frame.frontier
+        return Data(*head, tables.nodes, tables.names, tables.ops, None, self.ops, self.keys)
+
+    @property
+    def plain(self) -> Data | None:
+        """The body that was encrypted, if all of it has opened and can be put together."""
+        if self.single is not None or None in self.ops:
+            return self.single
+        return self.data()
+
+
+def is_encrypted(entry: Entry) -> bool:
+    """Whether an entry has an encrypted body: its author's, or one that a pruning has made."""
+    if entry.is_blanked:
+        return entry.body.startswith(_FIRST_BYTE)
+    return entry.header.kind == KIND_ENCRYPTED
 
 
 def decode_encrypted(body: bytes) -> Encrypted:
@@ -123,30 +148,49 @@ def _box(value: Value) -> Box:
 # -- writing --------------------------------------------------------------------------------------
 
 
-def encrypt_data(data: Data, position: Position, keys: Sequence[ItemKey]) -> Encrypted:
+def encrypt_data(
+    data: Data, position: Position, keys: Sequence[ItemKey | None], *, epoch: bytes
+) -> Encrypted:
     """
-    Put each operation of *data* into a box with its key among *keys*, which are of one epoch.
+    Put each operation of *data* into a box with its key among *keys*, which are of *epoch*.
 
-    With a single key, the box has the tables of *data* as they are, and may have any operations.
-
-    Raises:
-        FormError: Several keys are given for a body with a malformed operation.
+    An operation without a key has no effect, and goes with its neighbour. With a single key, the
+    box has the tables of *data* as they are. Otherwise a malformed operation becomes padding.
     """
-    [epoch] = {key.epoch for key in keys}
-    runs = [list(run) for _, run in groupby(range(len(data.ops)), keys.__getitem__)]
+    first = next(filter(None, keys), None)
+    filled = (
+        [] if first is None else [*accumulate(keys, lambda last, it: it or last, initial=first)][1:]
+    )
+    runs = [list(run) for _, run in groupby(range(len(filled)), filled.__getitem__)]
     boxes = []
     for run in runs:
-        part = data if len(runs) == 1 else build_data([_parsed(data, index) for index in run])
-        plain = _packed(encode_body((part.nodes, part.names, part.ops), "box"))
-        boxes.append(_locked(plain, keys[run[0]], position, first=run[0], count=len(run)))
+        part = data if len(runs) == 1 and None not in keys else _part(data, run)
+        boxes.append(_boxed(part, filled[run[0]], position, run[0]))
     frame = Data(data.session, data.refs, data.nheads, data.frontier, (), (), ())
     return Encrypted(frame, epoch, tuple(boxes))
 
 
-def _parsed(data: Data, index: int) -> Op:
-    if (op := parse_op(data, index)) is None:
-        raise FormError(f"operation {index} is malformed, so its body needs a single box")
-    return op
+def rewritten(body: Encrypted, position: Position, old: Data, new: Data) -> Encrypted:
+    """Return *body*, which has opened as *old*, with the operations of *new* in the same boxes."""
+    assert old.keys is not None
+    boxes = []
+    for first, box in body.with_firsts():
+        end, key = first + box.count, old.keys[first]
+        is_same = old.ops[first:end] == new.ops[first:end]
+        if key is None or is_same:
+            boxes.append(box)
+        else:
+            boxes.append(_boxed(_part(new, range(first, end)), key, position, first))
+    return evolve(body, boxes=tuple(boxes))
+
+
+def _part(data: Data, indexes: Iterable[int]) -> Data:
+    return build_data([parse_op(data, index) for index in indexes])
+
+
+def _boxed(part: Data, key: ItemKey, position: Position, first: int) -> Box:
+    plain = _packed(encode_body((part.nodes, part.names, part.ops), "box"))
+    return _locked(plain, key, position, first=first, count=len(part.ops))
 
 
 def _packed(contents: bytes) -> bytes:
@@ -205,16 +249,7 @@ def open_boxes(
             ops[index] = parse_op(whole, index)
             keys[index] = key
     is_single = len(found) == len(body.boxes) == 1
-    return Opened(tuple(ops), tuple(keys), whole if is_single else _joined(body.frame, ops))
-
-
-def _joined(frame: Data, ops: Sequence[Op | None]) -> Data | None:
-    listed = [op for op in ops if op is not None]
-    if len(listed) < len(ops):
-        return None
-    return build_data(
-        listed, session=frame.session, refs=frame.refs, nheads=frame.nheads, frontier=frame.frontier
-    )
+    return Opened(body.frame, tuple(ops), tuple(keys), whole if is_single else None)
 
 
 def _contents(box: Box, key: ItemKey, position: Position, first: int) -> Data | None:

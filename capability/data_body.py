@@ -9,7 +9,7 @@ Source: docs/development/formats/log.md §Data body, §Operations.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, cast
 
 from capability import ops
@@ -56,9 +56,10 @@ from capability.ops import (
     SetRemove,
     WireDot,
 )
+from capability.tree_keys import ItemKey
 from capability.values import check_value
 from crdt.classes import field, statically_frozen
-from crdt.codec import check, unpack
+from crdt.codec import check, encode, unpack
 from crdt.errors import CodecError
 
 _HEAD: Final = 4
@@ -90,6 +91,8 @@ class Data:
     registers: Registers | None = field(default=None, eq=False, repr=False)
     #: Cached results of `parse_op`, for a body with many readers; see `parsed`.
     parsed: tuple[Op | None, ...] | None = field(default=None, eq=False, repr=False)
+    #: For an encrypted body: the key of each operation's box, or None where that did not open.
+    keys: tuple[ItemKey | None, ...] | None = field(default=None, eq=False, repr=False)
 
     def others(self) -> list[int]:
         """Return the indexes of the operations that are not simple last-writer-wins writes."""
@@ -232,7 +235,7 @@ def parsed(data: Data) -> Data:
     """Return *data* with its operations parsed: faster to reread, 3× the memory."""
     listed = tuple([parse_op(data, index) for index in range(len(data.ops))])
     tables = data.session, data.refs, data.nheads, data.frontier, data.nodes, data.names
-    return Data(*tables, data.ops, data.registers, listed)
+    return Data(*tables, data.ops, data.registers, listed, data.keys)
 
 
 def _dots(value: Value, data: Data, index: int, most: int) -> tuple[WireDot, ...]:
@@ -353,7 +356,7 @@ _PARSERS: Final[dict[tuple[int, int], Callable[[_Rest, Data, int, WorknodeId], P
 
 
 def build_data(
-    listed: Iterable[Op],
+    listed: Iterable[Op | None],
     *,
     session: bytes = b"",
     refs: tuple[bytes, ...] = (),
@@ -364,17 +367,24 @@ def build_data(
     Build the body that contains the ops *listed*, in order: the inverse of `parse_op`.
 
     The tables of nodes and names are sorted. Dots must already index *refs*, in ascending order.
+    None stands for padding.
     """
     listed = tuple(listed)
-    nodes = tuple(sorted({op.node for op in listed}))
-    names = tuple(sorted({name for op in listed if (name := _name_of(op.payload)) is not None}))
+    nodes = tuple(sorted({op.node for op in listed if op}))
+    names = tuple(sorted({it for op in listed if op and (it := _name_of(op.payload)) is not None}))
     node_at = {node: at for at, node in enumerate(nodes)}
     name_at = {name: at for at, name in enumerate(names)}
     rows = tuple(
-        (op.code, op.age, node_at[op.node], op.cites, *_fields(op.payload, name_at))
+        (op.code, op.age, node_at[op.node], op.cites, *_fields(op.payload, name_at)) if op else b""
         for op in listed
     )
     return Data(session, refs, nheads, frontier, nodes, names, rows)
+
+
+def encode_payload(payload: Payload) -> bytes:
+    """Encode the fields of an operation after its citations, with its name in place of an index."""
+    name = _name_of(payload) or ""
+    return encode(_fields(payload, {name: name}))
 
 
 def _name_of(payload: Payload) -> str | None:
@@ -387,7 +397,7 @@ def _name_of(payload: Payload) -> str | None:
             return payload.name
 
 
-def _fields(payload: Payload, name_at: dict[str, int]) -> tuple[Value, ...]:
+def _fields(payload: Payload, name_at: Mapping[str, int | str]) -> tuple[Value, ...]:
     match payload:
         case Create():
             birth = (payload.parent, payload.key_class, payload.key, name_at[payload.kind])
@@ -408,3 +418,7 @@ def _fields(payload: Payload, name_at: dict[str, int]) -> tuple[Value, ...]:
             return tuple(getattr(payload, name) for name in type(payload).__match_args__)
         case ops.Reserved():
             return payload.fields
+
+
+#: The body of an entry that a pruning keeps only because it is a lane's floor.
+EMPTY_BODY: Final = encode_data(build_data([]))

@@ -46,11 +46,14 @@ KIND_ROTATE: Final = 6
 KIND_RULES: Final = 7
 KIND_QUORUM: Final = 8
 KIND_CHECKPOINT: Final = 9
+KIND_KEYS: Final = 10
 KIND_DATA: Final = 16
 KIND_ENCRYPTED: Final = 17
 KIND_CERTIFIED: Final = 18
 #: Kinds below this one belong in the authority lane, the others in the data lane.
 KIND_FIRST_DATA: Final = 16
+#: The kinds that have operations, and whose bodies a pruning may change.
+DATA_KINDS: Final = (KIND_DATA, KIND_ENCRYPTED)
 
 
 @statically_frozen
@@ -196,7 +199,7 @@ def decode_entry(data: bytes, *, may_be_blanked: bool = False) -> Entry:
     header_bytes, signature, body = _split(data)
     header = decode_header(header_bytes)
     is_blanked = header.body_len != len(body) or header.body_hash != body_hash(body)
-    if is_blanked and not (may_be_blanked and header.kind == KIND_DATA):
+    if is_blanked and not (may_be_blanked and header.kind in DATA_KINDS):
         raise FormError(f"the log entry's body of {len(body)} bytes is not the one that was signed")
     return Entry(entry_id(header_bytes), header, header_bytes, signature, body, is_blanked)
 

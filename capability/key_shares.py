@@ -22,10 +22,19 @@ from nacl.bindings import (
 from nacl.exceptions import CryptoError
 
 from capability.errors import CapabilityError
-from capability.form import Value, array, ascending, decode_body, encode_body, fixed, record
+from capability.form import (
+    Value,
+    array,
+    ascending,
+    decode_body,
+    encode_body,
+    fixed,
+    record,
+    unsigned,
+)
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
-from capability.keys import PUBLIC_BYTES, SeedSigner
-from capability.limits import SHARES_MAX
+from capability.keys import PUBLIC_BYTES, SeedSigner, Signer
+from capability.limits import AUTHORITY_SEQ_MAX, PIN_ROWS_MAX, SHARES_MAX
 from capability.tree_keys import (
     EPOCH_BYTES,
     LABEL_BYTES,
@@ -66,7 +75,7 @@ class Share:
             raise CapabilityError(f"{recipient.hex()[:8]} is not a public key") from error
         return cls(key.epoch, scope, recipient, key.labels, public + cipher)
 
-    def open(self, recipient: SeedSigner, mesh_id: bytes) -> TreeKey | None:
+    def open(self, recipient: Signer, mesh_id: bytes) -> TreeKey | None:
         """
         Return the key; None if the share is for another recipient, or is not the one of its key.
 
@@ -86,16 +95,51 @@ def heir_of(key: TreeKey) -> SeedSigner:
     return SeedSigner(keyed_hash(key.secret, "heir"))
 
 
-def encode_shares(shares: Iterable[Share]) -> bytes:
-    """Return the body of a keys entry. Raises FormError if it is over a limit."""
-    rows = tuple(sorted((it.epoch, it.scope, it.recipient, it.labels, it.cipher) for it in shares))
-    _shares(rows)
-    return encode_body(rows, "keys")
+@frozen
+class Keys:
+    """
+    The body of a keys entry.
+
+    Attributes:
+        current: The epoch that its author holds to be safe. Other shares are for heirs.
+        seen: How far the author had read each authority lane that ends a right to read.
+    """
+
+    current: bytes
+    seen: tuple[tuple[NodeKey, int], ...]
+    shares: tuple[Share, ...]
+
+    @classmethod
+    def of(
+        cls, current: bytes, seen: Iterable[tuple[NodeKey, int]], shares: Iterable[Share]
+    ) -> Keys:
+        ordered = sorted(shares, key=lambda it: (it.epoch, it.scope, it.recipient))
+        return cls(current, tuple(sorted(seen)), tuple(ordered))
+
+    def encode(self) -> bytes:
+        """Return the canonical body. Raises FormError if it is over a limit."""
+        rows = tuple((it.epoch, it.scope, it.recipient, it.labels, it.cipher) for it in self.shares)
+        value = self.current, self.seen, rows
+        _keys(value)
+        return encode_body(value, "keys")
 
 
-def decode_shares(body: bytes) -> tuple[Share, ...]:
+def decode_keys(body: bytes) -> Keys:
     """Decode the body of a keys entry. Raises FormError."""
-    return _shares(decode_body(body, None, "keys"))
+    return _keys(decode_body(body, 3, "keys"))
+
+
+def _keys(value: tuple[Value, ...]) -> Keys:
+    current, listed, shares = value
+    seen = tuple(map(_seen, array(listed, "keys seen", most=PIN_ROWS_MAX)))
+    ascending((author for author, _ in seen), "keys seen")
+    return Keys(fixed(current, EPOCH_BYTES, "keys current"), seen, _shares(shares))
+
+
+def _seen(value: Value) -> tuple[NodeKey, int]:
+    author, seq = record(value, 2, "keys seen")
+    key = NodeKey(fixed(author, PUBLIC_BYTES, "keys seen author"))
+    return key, unsigned(seq, "keys seen seq", least=1, most=AUTHORITY_SEQ_MAX)
 
 
 def _shares(value: Value) -> tuple[Share, ...]:

@@ -33,6 +33,7 @@ from capability.bodies import LIMIT_AUTHORITY_SEQ, LIMIT_VOID_SUFFIX, Genesis, G
 from capability.entry import (
     KIND_GENESIS,
     KIND_GRANT,
+    KIND_KEYS,
     LANE_AUTHORITY,
     LANE_DATA,
     Entry,
@@ -113,6 +114,8 @@ class Ledger:
         # For each forked lane, the inputs to its resolution at the last validation.
         self._forked: dict[LaneKey, tuple[object, ...]] = {}
         self._members: tuple[NodeKey, ...] | None = None
+        #: The keys entries in the order of their arrival, for `capability.epochs`.
+        self.key_entries: list[Entry] = []
 
     # Stored entries.
 
@@ -420,6 +423,8 @@ class Ledger:
             act, resolved = self.links.add(entry)
             self._pins.add(act)
             self._validator.index(act, resolved)
+        elif header.kind == KIND_KEYS:
+            self.key_entries.append(entry)
         is_cut = self._validator.completes_cutoff(entry, lane)
         if not resolved and lane.fork_seq is None and not is_cut:
             return NOTHING

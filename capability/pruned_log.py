@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from capability.entry import KIND_DATA, Entry
+from capability.entry import DATA_KINDS, Entry
 from capability.errors import FormError
 from capability.ids import ID_BYTES, body_hash
 from capability.keys import verify
@@ -37,7 +37,7 @@ def has_listed_body(entry: Entry, pruning: Pruning | None) -> bool:
     listed = None if pruning is None else pruning.manifest.blanked.get(entry.id)
     if listed is None:
         return not entry.is_blanked
-    return entry.header.kind == KIND_DATA and body_hash(entry.body) == listed
+    return entry.header.kind in DATA_KINDS and body_hash(entry.body) == listed
 
 
 def check_log(entries: Iterable[Entry], pruning: Pruning | None, *, is_whole: bool = True) -> None:

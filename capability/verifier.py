@@ -19,8 +19,8 @@ from crdt.classes import frozen
 
 
 def data_of(entry: Entry) -> Data | None:
-    """Decode the body of a data entry; None if it is malformed or of another kind."""
-    if entry.header.kind != KIND_DATA:
+    """Decode the body of a plain data entry; None if it is malformed or of another kind."""
+    if entry.header.kind != KIND_DATA and not entry.is_blanked:
         return None
     try:
         return decode_data(entry.body)

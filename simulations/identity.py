@@ -76,6 +76,9 @@ class _StandInSigner:
     def sign(self, data: bytes) -> bytes:
         return _mac(self._seed, data)
 
+    def decrypt(self, sealed_box: bytes) -> bytes | None:
+        return SeedSigner(self._seed).decrypt(sealed_box)
+
 
 def _mac(seed: bytes, data: bytes) -> bytes:
     return hashlib.blake2b(data, key=seed, digest_size=SIGNATURE_BYTES).digest()

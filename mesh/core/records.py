@@ -103,8 +103,15 @@ class PutTouches:
     rows: tuple[tuple[WorknodeId, int, bytes], ...]
 
 
+@frozen
+class PutOpened:
+    """Index stored entries by the items that a later key has revealed in them: (item, number)."""
+
+    rows: tuple[tuple[WorknodeId, int], ...]
+
+
 #: Records that a node writes in normal operation, as opposed to bootstrap.
 OwnRecord = (
     PutEntry | PutPending | DeletePending | PutEvents | PutMeta | PutPeer | PutProof | PutSnapshot
 )
-Record = OwnRecord | PutPruning | PutLent | PutTouches
+Record = OwnRecord | PutOpened | PutPruning | PutLent | PutTouches

@@ -21,15 +21,18 @@ from typing import Final
 from capability.entry import Entry, SignedHeader, verify_entry
 from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey, WorknodeId
+from capability.keys import SEED_BYTES, SeedSigner
+from capability.ledger import Ledger
 from capability.pruned_log import check_log
-from capability.verifier import data_of
 from mesh.core.errors import MeshError
 from mesh.core.records import PutSnapshot
 from mesh.node.clock import wall_ms
 from mesh.replica.replica import RULES_VERSION
+from mesh.replica.state import former_keys
 from mesh.replica.state.compare import difference, same_waiting_ops
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
+from mesh.replica.state.keychain import Keychain
 from mesh.replica.state.load import load_entry_store, read_proof
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import SqliteStore
@@ -38,6 +41,8 @@ STATE: Final = "state"
 SIGNATURES: Final = "signatures"
 #: Run at a low CPU priority.
 _NICENESS: Final = 10
+#: The copy has the node's keys of an encrypted mesh as if they were former keys of this one.
+CHECKER: Final = SeedSigner(bytes(SEED_BYTES))
 
 
 def main() -> None:
@@ -89,6 +94,7 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
         author=NodeKey(b""),
         wall_ms=wall_ms(),
         rules=RULES_VERSION,
+        signer=CHECKER,
     )
     snapshot = store.snapshot() or (0, b"")
     store.commit([PutSnapshot(0, b"")])
@@ -140,12 +146,14 @@ def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader
 def _log_problem(store: SqliteStore, mesh_id: bytes) -> str:
     """Describe the first invalid log entry or wrong row of the log's index; "" if there is none."""
     touching: dict[WorknodeId, list[int]] = {}
+    keys = former_keys.decode(store.meta(former_keys.META), CHECKER, mesh_id)
+    keychain = Keychain.of(Ledger(mesh_id), CHECKER, keys)
     for stored in store.entries():
         try:
             verify_entry(stored.entry, mesh_id)
         except CapabilityError as error:
             return f"entry {stored.n}: {error}"
-        for node in dict.fromkeys(touched_by(data_of(stored.entry))):
+        for node in dict.fromkeys(touched_by(keychain.data_of(stored.entry))):
             touching.setdefault(node, []).append(stored.n)
     for node, numbers in touching.items():
         if store.touching(node) != numbers:

@@ -12,7 +12,7 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -25,12 +25,14 @@ from mesh.core.chunks import META_BACKFILL
 from mesh.core.effects import Log
 from mesh.core.errors import StorageError
 from mesh.core.records import PutMeta
-from mesh.node.bootstrap_checks import SIGNATURES, STATE
+from mesh.node.bootstrap_checks import CHECKER, SIGNATURES, STATE
 from mesh.node.driver import Driver
 from mesh.node.setup import read_chain
 from mesh.replica.repair.rebuild import SalvagedHome, rebuild
 from mesh.replica.repair.recovery import WAIT_FOR_ONE
+from mesh.replica.state import former_keys
 from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED
+from mesh.replica.state.keychain import HeldKey
 from mesh.replica.write.genesis import META_JOIN_CHAIN, META_MESH
 from mesh.storage import SqliteStore
 from mesh.storage.bootstrap import delete_log
@@ -87,7 +89,8 @@ async def _verify(
     folder = store.path.with_name("loan.check")
     try:
         async with _holding_loan(store, pruning):
-            copy = await trio.to_thread.run_sync(_copy_database, store, folder)
+            keys = (await _running_engine(driver)).replica.entry_store.keychain.all_keys()
+            copy = await trio.to_thread.run_sync(_copy_database, store, folder, keys)
         problems = await _run_check(copy, STATE)
         async with _holding_loan(store, pruning):
             if problems["state"]:
@@ -145,10 +148,14 @@ async def _run_check(copy: Path, check: str) -> dict[str, str]:
     return problems
 
 
-def _copy_database(store: SqliteStore, folder: Path) -> Path:
+def _copy_database(store: SqliteStore, folder: Path, keys: Sequence[HeldKey]) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(mode=0o700)
     store.backup_to(copy := folder / "mesh.db")
+    if keys:
+        shares = former_keys.encode(keys, CHECKER.public, store.meta(META_MESH) or b"")
+        with SqliteStore(copy) as copied:
+            copied.commit([PutMeta(former_keys.META, shares)])
     return copy
 
 

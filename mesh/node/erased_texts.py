@@ -18,7 +18,8 @@ from mesh.core.writes import AddToSet
 from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
 from mesh.node.sliced_work import in_slices
-from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, REDACTIONS_MAX, redactions
+from mesh.replica.state.texts import pointer_to
+from mesh.worknode.syntax.redaction import REDACTIONS, REDACTIONS_MAX, redactions
 
 
 @define(eq=False)
@@ -50,8 +51,8 @@ class ErasedTexts:
         while self._read < entry_store.table.last:
             entry = entry_store.read(self._read + 1)
             for text in self._texts:
-                if (offset := entry.body.find(data := text.encode())) >= 0:
-                    return text, POINTER.pack(entry.id, offset, len(data))
+                if pointer := pointer_to(entry_store, entry, text):
+                    return text, pointer
             self._read += 1
             yield
         return None

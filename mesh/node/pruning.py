@@ -229,7 +229,7 @@ class Pruner:
         # The keeper's caller may hang up before it has deleted the files.
         self._files_due_s = 0.0
         self._wake.set()
-        self.erased.swapped(sorted(redacted_texts(rewrite.new.store, rewrite.replica.body_of)))
+        self.erased.swapped(sorted(redacted_texts(rewrite.new.store, rewrite.replica.text_at)))
         self.store.replace_with(target, reach)
         if has_index:
             with suppress(OSError):  # The index is then rebuilt.

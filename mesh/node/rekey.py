@@ -16,12 +16,11 @@ import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
 
-from capability.entry import Entry
+from capability.data_body import Data
 from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner
 from capability.ops import NS_SELF, Claim, Register, Release, Result
 from capability.ticket import Ticket
-from capability.verifier import data_of
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
@@ -125,7 +124,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         metas[META_TICKET_PEERS] = encode(ticket.addresses)
         remove(new_database(home))
         write_database(new_database(home), salvaged, retired.records(signer.public, metas, mode))
-        _save_claiming_agents(home.path, retired.stranded)
+        _save_claiming_agents(home.path, retired.stranded_bodies())
         old_key = preserve_key(home)
         aside = preserve_database(home, label="old", is_key_new=True)
     except BaseException:
@@ -176,9 +175,9 @@ def _metas(records: Iterable[Record]) -> dict[str, bytes]:
 __all__ = ["RekeyResult", "rekey_home"]
 
 
-def _save_claiming_agents(home: Path, entries: Iterable[Entry]) -> None:
+def _save_claiming_agents(home: Path, bodies: Iterable[Data]) -> None:
     """
-    Record the agents with an open claim in *entries*, the old key's log. Raises OSError.
+    Record the agents with an open claim in *bodies*, the old key's log. Raises OSError.
 
     The new key writes stranded claims again, but it cannot write the records of their agents, which
     only the old key may write. The home therefore keeps each such agent's session and process, so
@@ -186,7 +185,7 @@ def _save_claiming_agents(home: Path, entries: Iterable[Entry]) -> None:
     """
     holders: dict[WorknodeId, bytes] = {}
     fields: dict[tuple[bytes, str], str] = {}
-    for data in filter(None, map(data_of, entries)):
+    for data in bodies:
         for _, op in parsed_operations(data):
             match op.payload:
                 case Claim():

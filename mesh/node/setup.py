@@ -34,6 +34,7 @@ from mesh.replica.write.genesis import (
     META_MESH,
     META_MESH_NAME,
     META_NAME,
+    META_RECOVERY_KEY,
     founder_records,
     member_grant,
     member_records,
@@ -94,10 +95,12 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
         signer = SeedSigner(home.seed())
         nonce = os.urandom(NONCE_BYTES)
         code = recovery_code(os.urandom(SECRET_BYTES))
-        recovery = recovery_of(recovery_key(code).public)
+        public = recovery_key(code).public
+        recovery = recovery_of(public)
         genesis = genesis_entry(signer, name, nonce=nonce, wall_ms=wall_ms, recovery=recovery)
         n = store.last_n() + 1
-        store.commit(founder_records(genesis, n, mesh_name=name, name=node_name or name))
+        records = founder_records(genesis, n, mesh_name=name, name=node_name or name)
+        store.commit([*records, PutMeta(META_RECOVERY_KEY, public)])
     return CreatedHome(home.path, genesis.id, signer.public, node_name or name, recovery_code=code)
 
 

@@ -23,6 +23,7 @@ from mesh.core.records import (
     PutEvents,
     PutLent,
     PutMeta,
+    PutOpened,
     PutPeer,
     PutPending,
     PutProof,
@@ -130,6 +131,9 @@ class MemoryStore:
             )
             if isinstance(record, PutPruning):
                 self._pruning = record.data
+            elif isinstance(record, PutOpened):
+                for node, n in record.rows:
+                    self._touching.setdefault(node, []).append(n)
             else:
                 self._apply(record)
         self._trim_events()
@@ -222,7 +226,7 @@ class MemoryStore:
         return [StoredEntry(n, self._entries[n - 1]) for n in numbers]
 
     def touching(self, node: WorknodeId) -> list[int]:
-        return list(self._touching.get(node, ()))
+        return sorted(set(self._touching.get(node, ())))
 
     def pending(self) -> list[tuple[int, bytes]]:
         return sorted(self._pending.items())

@@ -50,6 +50,8 @@ META_KEYS: Final = (
     "former",
     "restored",
     "stubs",
+    "recovery_key",
+    "former_keys_shares",
 )
 
 

@@ -384,7 +384,8 @@ class SqliteStore:
             raise damaged(
                 self._path, f"the log index of item {node.hex()[:8]} cannot be read: {error}"
             ) from error
-        return numbers
+        # A row that a late key has added may lie within another, or repeat a part of it.
+        return sorted(set(numbers))
 
     def pending(self) -> list[tuple[int, bytes]]:
         statement = "SELECT slot, data FROM pending ORDER BY slot"

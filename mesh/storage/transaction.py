@@ -19,6 +19,7 @@ from mesh.core.records import (
     PutEvents,
     PutLent,
     PutMeta,
+    PutOpened,
     PutPeer,
     PutPending,
     PutProof,
@@ -102,14 +103,22 @@ class Transaction:
 
     def write(self, records: Sequence[Record]) -> None:
         """Write *records* in order. After an exception, the caller must roll back."""
+        opened: list[tuple[WorknodeId, int]] = []
         for record in records:
-            if isinstance(record, PutLent | PutTouches):
-                self._write_backfill(record)
+            if isinstance(record, PutOpened | PutLent | PutTouches):
+                if isinstance(record, PutOpened):
+                    opened += record.rows
+                else:
+                    self._write_backfill(record)
             elif isinstance(record, PutPruning):
                 put_pruning(self._connection, record.data)
             else:
                 self._write(record)
         self._write_entries()
+        if opened:
+            keys = self._keys_of(dict.fromkeys(node for node, _ in opened))
+            rows = [(keys[node], n, pack_numbers([n])) for node, n in opened]
+            self._connection.executemany("INSERT OR IGNORE INTO touch VALUES (?, ?, ?)", rows)
         self._write_events()
 
     def _write_entries(self) -> None:

@@ -28,11 +28,17 @@ _ROW_BYTES: Final = WORKNODE_BYTES + _TIME_BYTES
 
 
 def pruned_activity_ms(store: Store, trigger: WorknodeId) -> int:
-    note = store.manifest.notes.get(NOTE, b"") if store.manifest else b""
+    note = b"".join(store.notes.get(NOTE, ()))
     for at in range(0, len(note), _ROW_BYTES):
         if note.startswith(trigger, at):
             return int.from_bytes(note[at + WORKNODE_BYTES : at + _ROW_BYTES])
     return 0
+
+
+def activity_parts(note: bytes) -> list[tuple[WorknodeId, bytes]]:
+    """Divide a note by trigger."""
+    rows = (note[at : at + _ROW_BYTES] for at in range(0, len(note), _ROW_BYTES))
+    return [(WorknodeId(row[:WORKNODE_BYTES]), row) for row in rows]
 
 
 def activity_notes(

@@ -174,6 +174,9 @@ class _ImpersonatingSigner:
     def sign(self, data: bytes) -> bytes:
         return self.own.sign(data)
 
+    def decrypt(self, sealed_box: bytes) -> bytes | None:
+        return self.own.decrypt(sealed_box)
+
 
 def _impersonated_entry(attacker: Attacker) -> Entry:
     """Forge the next entry in a random honest node's log, signing with the attacker's key."""

@@ -12,7 +12,7 @@ from capability import boxes
 from capability.boxes import Position, decode_encrypted, encrypt_data, open_boxes, plain_body
 from capability.data_body import Data, build_data, encode_data
 from capability.errors import CapabilityError, FormError
-from capability.key_shares import Share, decode_shares, encode_shares, heir_of
+from capability.key_shares import Keys, Share, decode_keys, heir_of
 from capability.keys import SeedSigner
 from capability.limits import BODY_BYTES_MAX, LABELS_MAX, OPS_MAX, SHARES_MAX
 from capability.ops import NS_PLAIN, OP_REGISTER, Op, Register
@@ -43,7 +43,12 @@ def draw(seed):
         for index, item in enumerate(dice.choices([*paths], k=dice.randint(1, 20)))
     ]
     keys = [ROOT.below(paths[op.node]).item_key for op in ops]
-    return dice, paths, ops, encrypt_data(build_data(ops, session=b"s" * 16), AT, keys)
+    return (
+        dice,
+        paths,
+        ops,
+        encrypt_data(build_data(ops, session=b"s" * 16), AT, keys, epoch=ROOT.epoch),
+    )
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -77,7 +82,7 @@ def test_a_damaged_box_voids_only_its_own_operations(seed):
 
 
 def test_a_box_opens_nowhere_else():
-    body = encrypt_data(build_data([title(ITEM, "x")]), AT, [ROOT.item_key])
+    body = encrypt_data(build_data([title(ITEM, "x")]), AT, [ROOT.item_key], epoch=ROOT.epoch)
     [box] = body.boxes
     later = TreeKey.of_root(b"s" * 32, MESH)
     for other, position, key in [
@@ -125,7 +130,7 @@ def test_a_hostile_writers_box_is_bad_for_every_reader():
 
 def test_text_that_shrinks_too_far_is_stored_as_it_is():
     for text, most in (("x" * 100_000, BODY_BYTES_MAX), (str(list(range(2_000))), 6_000)):
-        body = encrypt_data(build_data([title(ITEM, text)]), AT, [ROOT.item_key])
+        body = encrypt_data(build_data([title(ITEM, text)]), AT, [ROOT.item_key], epoch=ROOT.epoch)
         assert open_boxes(body, AT, ROOT.key_for).ops == (title(ITEM, text),)
         assert len(body.encode()) < most
 
@@ -133,14 +138,15 @@ def test_text_that_shrinks_too_far_is_stored_as_it_is():
 def test_one_box_keeps_any_body_exactly():
     rows = ((3, 0, 1, (), 0, 0, "x"), (99, "of a later version"), None)
     data = Data(b"", (), 0, b"", (b"z" * 16, ITEM), ("title", "unused"), rows)
-    body = encrypt_data(data, AT, [ROOT.item_key] * 3)
+    body = encrypt_data(data, AT, [ROOT.item_key] * 3, epoch=ROOT.epoch)
     assert plain_body(open_boxes(body, AT, ROOT.key_for)) == encode_data(data)
-    with pytest.raises(FormError, match="single box"):
-        encrypt_data(data, AT, [ROOT.item_key, *[ROOT.below([ITEM]).item_key] * 2])
+    keys = [ROOT.item_key, ROOT.below([ITEM]).item_key, None]
+    divided = open_boxes(encrypt_data(data, AT, keys, epoch=ROOT.epoch), AT, ROOT.key_for)
+    assert (divided.ops, plain_body(divided)) == ((title(ITEM, "x"), None, None), None)
 
 
 def test_the_limits_count_boxes_and_labels():
-    body = encrypt_data(build_data([title(ITEM, "x")]), AT, [ROOT.item_key])
+    body = encrypt_data(build_data([title(ITEM, "x")]), AT, [ROOT.item_key], epoch=ROOT.epoch)
     [box] = body.boxes
     for bad in (
         (evolve(box, count=OPS_MAX), box),
@@ -157,7 +163,11 @@ def test_the_deepest_keys_cover_all_below_and_fit_one_entry():
     deepest = ROOT.below(path[:LABELS_MAX])
     assert ROOT.below(path) == deepest != ROOT.below(path[: LABELS_MAX - 1])
     shares = [Share.of(deepest, it.to_bytes(16), BEN.public, MESH) for it in range(SHARES_MAX)]
-    assert decode_shares(encode_shares(shares))[-1].open(BEN, MESH) == deepest
+    seen = [(it.to_bytes(32), 1 << 20) for it in range(1024)]
+    assert (
+        decode_keys(Keys.of(ROOT.epoch, seen, shares).encode()).shares[-1].open(BEN, MESH)
+        == deepest
+    )
 
 
 def test_a_wrong_share_counts_as_missing():

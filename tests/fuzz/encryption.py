@@ -7,7 +7,7 @@ from contextlib import suppress
 from capability import boxes
 from capability.data_body import build_data
 from capability.errors import FormError
-from capability.key_shares import decode_shares, encode_shares
+from capability.key_shares import decode_keys
 from crdt.codec import encode
 from tests.fuzz.decoders import equal
 from tests.fuzz.target import KIB, Target
@@ -44,9 +44,9 @@ def _box_seeds() -> list[bytes]:
 
 def _shares(data: bytes) -> None:
     with suppress(FormError):
-        shares = decode_shares(data)
-        equal(encode_shares(shares), data, "shares encoded again")
-        for share in shares:
+        keys = decode_keys(data)
+        equal(keys.encode(), data, "shares encoded again")
+        for share in keys.shares:
             share.open(NODE, MESH)
 
 

@@ -278,7 +278,8 @@ def encryption(known: list[dict[str, Any]]) -> list[dict[str, Any]]:
     vector |= {"root": root, "project": project, "task": task, "seed": NODE, "seq": 7}
     vector |= {"plain": pack([*frame, nodes, ["note", "task", "title"], rows])}
     vector |= {"body": pack([*frame, epoch, boxes]), "deflated": pack(deflated)}
-    vector |= {"keys": pack(sorted([share([], NODE), share([project], NODE)]))}
+    shares = sorted([share([], NODE), share([project], NODE)])
+    vector |= {"keys": pack([epoch, [[public(ROOT), 4]], shares])}
     return [vector | {"heir": public(heir)}]
 
 

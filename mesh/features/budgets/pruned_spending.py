@@ -16,7 +16,7 @@ from collections.abc import Set as AbstractSet
 from copy import copy
 from functools import cache, partial
 from heapq import heappush, heappushpop
-from itertools import accumulate, chain
+from itertools import accumulate, batched, chain
 from operator import add, attrgetter, neg
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -46,6 +46,8 @@ NOTE: Final = "spending"
 EXACT_RUNS: Final = 1_000
 #: A span is at most this fraction of its age.
 _SPANS_PER_AGE: Final = 64
+#: They take at most 32 kB.
+_CHARGES_PER_PART: Final = 500
 
 
 class Amounts(NamedTuple):
@@ -261,8 +263,20 @@ def _read_charge(row: Value) -> Charge | None:
 
 
 def _noted(store: Store) -> dict[WorknodeId, list[Charge]]:
-    note = store.manifest.notes.get(NOTE) if store.manifest else None
-    return read_note(note) if note else {}
+    found: dict[WorknodeId, list[Charge]] = {}
+    for part in store.notes.get(NOTE, ()):
+        for scope, charges in read_note(part).items():
+            found.setdefault(scope, []).extend(charges)
+    return found
+
+
+def spending_parts(note: bytes) -> list[tuple[WorknodeId, bytes]]:
+    """Divide a note by scope, into parts that each fit an operation."""
+    return [
+        (scope, encode([(scope, [(it.at_ms, *it.amounts) for it in some])]))
+        for scope, charges in read_note(note).items()
+        for some in batched(charges, _CHARGES_PER_PART, strict=False)
+    ]
 
 
 # -- every member's sums ------------------------------------------------------------------------
@@ -286,7 +300,8 @@ class PrunedSpending:
     """The spending that the index lacks. A query costs O(items below it that have lost runs)."""
 
     replica: Replica
-    _store: Store | None = None
+    #: The store's notes that `_noted` has. A pruning replaces them, and so does a new key.
+    _notes: object = None
     _stubs: Stubs = field(factory=Stubs)
     _noted: list[tuple[WorknodeId, _Series]] = field(factory=list)
     _late: list[tuple[WorknodeId, _Series]] = field(factory=list)
@@ -314,8 +329,8 @@ class PrunedSpending:
 
     def _within(self, subtree: WorknodeId, after_ms: int) -> Iterator[_Series]:
         store = self.replica.store
-        if self._store is not store:
-            self._store = store
+        if self._notes is not store.notes:
+            self._notes = store.notes
             self._noted = [(scope, _Series(it)) for scope, it in _noted(store).items() if it]
             self._sorted_at = None
         if self._stubs.refresh(store):

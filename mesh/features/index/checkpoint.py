@@ -114,7 +114,9 @@ def global_digest(entry_store: EntryStore) -> bytes:
     # Until the log is complete, concurrent edits are not merged and approvals are undecided.
     # The snapshot formats since this one have changed no item, so an upgrade keeps the index.
     versions = bytes((FOLD_VERSION_TASKS_ONLY, RULES_VERSION, entry_store.is_behind))
-    return blake2b(versions, digest_size=16).digest()
+    # A further key of an epoch reveals items in entries that were indexed before.
+    further_keys = sum(len(keys) - 1 for keys in entry_store.keychain.held.values())
+    return blake2b(versions + bytes(further_keys), digest_size=16).digest()
 
 
 def redactions_of(replica: Replica) -> Redactions:

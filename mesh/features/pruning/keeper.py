@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from attrs import evolve
+
 from capability.ids import NodeKey, WorknodeId
 from mesh.features.pruning import erasures, held_back
 from mesh.features.pruning.plan import Plan, composed_with_notes, plan
 from mesh.features.pruning.readiness import require_no_offer, require_ready
 from mesh.node.node import Node
 from mesh.replica.pruning.policy import empty_choice
+from mesh.worknode.syntax.redaction import secrets_of
 
 
 async def prune(
@@ -59,11 +64,19 @@ def has_inherited_order(node: Node) -> bool:
 
 async def renew_order(node: Node) -> None:
     """After a recovery, sign a pruning that removes nothing, so that newcomers can follow one."""
-    if not has_inherited_order(node):
+    await prune_nothing(node, lambda: has_inherited_order(node))
+
+
+async def prune_nothing(node: Node, is_needed: Callable[[], bool]) -> None:
+    """Sign a pruning that removes no item, if that *is_needed* once no other is under way."""
+    if not is_needed():
         return
     async with node.pruner.lock:
         await node.durable()
-        if has_inherited_order(node):
+        if is_needed():
             require_no_offer(node)
-            steps = composed_with_notes(node, empty_choice(node.replica))
-            await node.pruner.issue(await node.pruner.work(steps))
+            choice = empty_choice(node.replica)
+            if node.replica.entry_store.keychain.is_on:
+                # A redaction may be unable to find its text in a body that is encrypted later.
+                choice = evolve(choice, secrets=tuple(secrets_of(node.replica)))
+            await node.pruner.issue(await node.pruner.work(composed_with_notes(node, choice)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from collections.abc import Set as AbstractSet
 from functools import partial
+from typing import Final
 
 from attrs import evolve
 
@@ -13,7 +14,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from crdt.hlc import milliseconds
-from mesh.features.budgets.pruned_spending import spending_notes
+from mesh.features.budgets import pruned_spending
 from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
 from mesh.features.policy.plans import plan_at
@@ -26,8 +27,8 @@ from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Named, Selection, select
 from mesh.replica.replica import Replica
+from mesh.triggers import pruned_activity
 from mesh.triggers.due import is_hook_owed
-from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.backlog.endings import Left
 from mesh.worknode.items.declared import has_succeeded_hook
 from mesh.worknode.lifecycle.gates import lineage
@@ -39,6 +40,11 @@ from mesh.worknode.outputs.files import FileRecord, file_record
 from mesh.worknode.state.task_state import COMPLETED
 from mesh.worknode.swarms.tenants import is_removed_tenant, tenant_id
 from mesh.worknode.syntax.redaction import secrets_of
+
+_NOTE_PARTS: Final = {
+    pruned_spending.NOTE: pruned_spending.spending_parts,
+    pruned_activity.NOTE: pruned_activity.activity_parts,
+}
 
 
 @frozen
@@ -84,11 +90,16 @@ def plan(
 def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
     from mesh.features.imports.identity import spent_imports  # noqa: PLC0415 - few nodes prune
 
-    notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
-    notes |= yield from activity_notes(node.replica, choice.items)
+    notes = yield from pruned_spending.spending_notes(
+        node.replica, choice.floors, choice.items, node.now().wall_ms
+    )
+    notes |= yield from pruned_activity.activity_notes(node.replica, choice.items)
     keys = choice.keys | (yield from spent_imports(node.replica, choice.items))
     keys |= yield from spent_tenants(node.replica, choice.items)
     choice = evolve(choice, notes=notes, keys=keys, sighted=node.astray.entries())
+    if node.replica.entry_store.keychain.is_on:
+        parts = {name: _NOTE_PARTS[name](note) for name, note in notes.items()}
+        choice = evolve(choice, note_parts=parts)
     return (yield from compose(node.replica.entry_store, choice))
 
 

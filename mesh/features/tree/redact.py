@@ -9,11 +9,11 @@ from mesh.features.index.service import index_of
 from mesh.operations.args import RedactArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.replica.state.texts import pointer_to
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import WorknodeSummary
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.syntax.redaction import (
-    POINTER,
     REDACTIONS,
     REDACTIONS_MAX,
     SECRET_CHARS_MIN,
@@ -70,11 +70,10 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
 
 
 def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
-    data = secret.encode()
     for n in replica.entry_store.touching(item):
         entry = replica.entry_store.read(n)
-        if (offset := entry.body.find(data)) >= 0:
-            return POINTER.pack(entry.id, offset, len(data))
+        if pointer := pointer_to(replica.entry_store, entry, secret, item):
+            return pointer
     raise NotFound(
         f"the text does not occur in the history of {short_id(replica, item)}",
         hint="find the item with `mesh search`; for an attached file or log use `mesh file delete`",

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from capability.entry import decode_entry
+from capability.entry import LANE_AUTHORITY, decode_entry
 from capability.lane import Placement
 from mesh.core.effects import Effect, Reply
-from mesh.core.errors import LocalError, Precondition
-from mesh.core.inputs import Adopt, IssueGrant, Now, Revoke, TakeIn
+from mesh.core.errors import Denied, LocalError, Precondition
+from mesh.core.inputs import Adopt, BeginEpoch, IssueGrant, Now, Revoke, TakeIn
 from mesh.replica.authority.adopt import adopt
 from mesh.replica.authority.revoke import revoke
 from mesh.replica.replica import Replica
 
 
 def issue(
-    replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn, now: Now
+    replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn | BeginEpoch, now: Now
 ) -> list[Effect]:
     """Carry out an authority request. The last effect replies with an error or the new ids."""
     result: object = None
@@ -27,9 +27,25 @@ def issue(
                 effects, result = adopt(replica.writer, request, now)
             case TakeIn():
                 effects = _store_signed(replica, request, now)
+            case BeginEpoch():
+                effects = _begin_epoch(replica, now)
     except LocalError as error:
         return [Reply(request.request, error=error)]
+    writer = replica.writer
+    if replica.entry_store.keychain.is_on and writer.may_share(now):
+        # In the same commit, so that no member learns of the change without its keys.
+        effects += writer.rotate_if_exposed(now) + writer.give(writer.sharing.missing(now), now)
     return [*effects, *replica.finish(), Reply(request.request, result)]
+
+
+def _begin_epoch(replica: Replica, now: Now) -> list[Effect]:
+    writer = replica.writer
+    writer.may_write(LANE_AUTHORITY)
+    if replica.entry_store.keychain.current_epoch(now.wall_ms) is not None:
+        return []
+    if not writer.may_share(now):
+        raise Denied("only a member that reads everything may encrypt the mesh")
+    return writer.give(writer.sharing.new_epoch(now), now)
 
 
 def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:

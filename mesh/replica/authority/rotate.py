@@ -7,11 +7,13 @@ recovery key signs locally and is then discarded; its entries are admitted like 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import batched
 
 from capability.bodies import MEMBER, Grant, PinRow, Scope, Tip
 from capability.entry import (
     KIND_GRANT,
+    KIND_KEYS,
     KIND_ROTATE,
     LANE_AUTHORITY,
     LANE_DATA,
@@ -19,8 +21,9 @@ from capability.entry import (
     make_entry,
 )
 from capability.ids import ZERO_ID, NodeKey, root_worknode
+from capability.key_shares import Keys, Share
 from capability.keys import Signer
-from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
+from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS, SHARES_MAX
 from capability.links import AuthorityEntry
 from capability.permissions import ALL
 from capability.reserved import Rotate
@@ -30,6 +33,7 @@ from mesh.core.inputs import Now, Revoke
 from mesh.replica.authority.revoke import delegated_grants, plan_revocation, requested_cut, tip_of
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.keychain import Keychain
 
 
 @frozen
@@ -132,7 +136,19 @@ def sign_takeover(
         log.sign(KIND_ROTATE, Rotate((signer.public,), 1, ZERO_ID, plan.rows).encode(), b"")
     log.revoke(Revoke(0, plan.leaders, since_ms, reason))
     log.sign(KIND_GRANT, grant.encode(), b"")
+    for keys in _lacking_keys(replica, signer):
+        log.sign(KIND_KEYS, keys.encode(), b"")
     return log.encoded()
+
+
+def _lacking_keys(replica: Replica, signer: Signer) -> Iterator[Keys]:
+    """Yield the root keys that the recovery key has, and this node lacks as a restricted member."""
+    entry_store = replica.entry_store
+    held = Keychain.of(entry_store.ledger, signer).all_keys()
+    lacking = (it for it in held if not entry_store.keychain.covers(it.tree.epoch, [it.path]))
+    shares = (Share.of(it.tree, it.scope, replica.author, replica.mesh_id) for it in lacking)
+    for some in batched(shares, SHARES_MAX, strict=False):
+        yield Keys.of(some[0].epoch, (), some)
 
 
 def sign_revocations(

@@ -10,6 +10,7 @@ member builds a new database from that manifest and its own later entries.
   expired ephemeral members whose grants and lanes go too.
 - The manifest: `compose` derives it. `blanking` removes operations from the entries that stay, and
   `erasing` removes redacted text. `sightings` records which gates each author had seen.
+  `encrypting` puts plain bodies and the notes of an encrypted mesh into boxes.
 - Following a pruning: `exchange` gets the order and missing entries from a peer, and `rewrite`
   builds the database. `safeguards` refuses a database that would lose work. `differences`
   tells the search index which of its rows to drop.

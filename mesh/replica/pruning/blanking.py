@@ -8,11 +8,11 @@ point into bodies, keep their offsets.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from attrs import evolve
 
-from capability.data_body import Data, encode_data, is_padding, padding, parse_op
+from capability.boxes import decode_encrypted, rewritten
+from capability.data_body import EMPTY_BODY, Data, encode_data, is_padding, padding, parse_op
 from capability.entry import LANE_DATA
 from capability.ids import WorknodeId
 from capability.ops import NS_SELF, Op, Register
@@ -24,9 +24,6 @@ from mesh.replica.pruning.choice import Choice
 from mesh.replica.pruning.erasing import Erasing
 from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode.items.erasure import Eraser
-
-#: The body of an entry that stays only because it is a lane's floor.
-EMPTY_BODY: Final = encode_data(Data(b"", (), 0, b"", (), (), ()))
 
 
 @define
@@ -52,7 +49,12 @@ class Blanking:
         operations = tuple(self._operation(n, data, index) for index in range(len(data.ops)))
         if all(map(is_padding, operations)):
             return EMPTY_BODY
-        return encode_data(evolve(data, ops=operations))
+        blanked = evolve(data, ops=operations, registers=None, parsed=None)
+        if data.keys is None:
+            return encode_data(blanked)
+        entry = self.entry_store.read(n)
+        position = self.entry_store.keychain.position_of(entry)
+        return rewritten(decode_encrypted(entry.body), position, data, blanked).encode()
 
     def may_change(self, data: Data) -> bool:
         choice = self.choice

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
 from capability.bodies import Tip
@@ -66,6 +66,8 @@ class Choice:
     secrets: tuple[str, ...] = field(default=(), repr=False)
     #: Notes for the manifest. They replace the last pruning's notes of the same names.
     notes: Mapping[str, bytes] = field(factory=dict)
+    #: For an encrypted mesh, the notes divided by item. Only full readers read any other note.
+    note_parts: Mapping[str, Sequence[tuple[WorknodeId, bytes]]] = field(factory=dict)
 
 
 def is_task(store: Store, node: WorknodeId) -> bool:

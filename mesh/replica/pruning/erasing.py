@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from capability import ops
@@ -15,8 +16,9 @@ from crdt.classes import define, field
 from crdt.codec import Value
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
+from mesh.replica.state.texts import pointer_to, text_at, texts_of
 from mesh.worknode.items.erasure import Eraser, ValueEraser
-from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, redacted_texts
+from mesh.worknode.syntax.redaction import REDACTIONS, redacted_texts
 from mesh.worknode.system.levels import DECISIONS
 
 #: The position of the value among an operation's fields, by its code.
@@ -47,7 +49,9 @@ class Erasing:
                 break
             data = entry_store.data_of(entry)
             is_divided = data is not None and any(map(_PART.fullmatch, data.names))
-            if is_divided or self.eraser.may_find(entry.body):
+            if is_divided or any(
+                self.eraser.may_find(it) for _, it in texts_of(entry_store, entry)
+            ):
                 for node in set(touched_by(data)) - self._items.keys():
                     self._items[node] = ValueEraser(self.eraser)
                     numbers.update(it for it in entry_store.touching(node) if it <= last)
@@ -96,7 +100,7 @@ class Survivors:
     """
 
     new: EntryStore
-    old_body_of: Callable[[bytes], bytes]
+    old_text_at: Callable[[bytes], bytes | None]
     #: By text: the local number up to which it was sought, and the pointer to it if it was found.
     _sought: dict[str, int] = field(factory=dict)
     _found: dict[str, bytes] = field(factory=dict)
@@ -108,8 +112,8 @@ class Survivors:
         for n in range(first, self.new.table.last + 1):
             entry = self.new.read(n)
             for text in texts:
-                if (offset := entry.body.find(data := text.encode())) >= 0:
-                    self._found.setdefault(text, POINTER.pack(entry.id, offset, len(data)))
+                if pointer := pointer_to(self.new, entry, text):
+                    self._found.setdefault(text, pointer)
                 self._sought[text] = n
             yield
 
@@ -122,9 +126,5 @@ class Survivors:
         return [Op(ops.OP_ADD, 0, self.new.store.root, (), add) for add in adds]
 
     def _unprotected(self) -> list[str]:
-        hidden = redacted_texts(self.new.store, self._new_body_of)
-        return sorted(redacted_texts(self.new.store, self.old_body_of) - hidden)
-
-    def _new_body_of(self, entry_id: bytes) -> bytes:
-        n = self.new.table.number.get(entry_id)
-        return b"" if n is None else self.new.read(n).body
+        hidden = redacted_texts(self.new.store, partial(text_at, self.new))
+        return sorted(redacted_texts(self.new.store, self.old_text_at) - hidden)

@@ -133,9 +133,13 @@ class Rewrite:
         self.old = replica.entry_store
         self.target.commit([PutPruning(self.pruning.encode())])
         verifier = replica.admission.verifier
-        self.new = empty_entry_store(self.target, replica.mesh_id, replica.author, verifier)
+        self.new = empty_entry_store(
+            self.target, replica.mesh_id, replica.author, verifier, replica.signer
+        )
+        # This node's own shares may lie beyond the floors, and so come last.
+        self.new.keychain.lent = self.old.keychain.all_keys()
         self.new.fold.is_quiet = True
-        self._survivors = Survivors(self.new, replica.body_of)
+        self._survivors = Survivors(self.new, replica.text_at)
 
     def steps(self) -> Steps[None]:
         """
@@ -149,7 +153,9 @@ class Rewrite:
         yield from self._store_kept()
         safeguards.check_own_tips(self.old, self.new)
         yield from self.catch_up()
-        for _ in safeguards.check_open_work(self.old, self.new, self._late.named):
+        wall_ms = self.clock().wall_ms
+        safeguards.check_keys(self.old, self.new, wall_ms)
+        for _ in safeguards.check_open_work(self.old, self.new, self._late.named, wall_ms):
             yield None
         if self.composed is not None:
             store = self.old.store
@@ -203,7 +209,7 @@ class Rewrite:
 
     def secrets(self) -> list[str]:
         """Return the redacted texts as the old log has them, even if the redactions are news."""
-        return with_derived_forms(sorted(redacted_texts(self.new.store, self.replica.body_of)))
+        return with_derived_forms(sorted(redacted_texts(self.new.store, self.replica.text_at)))
 
     # -- the manifest's entries -----------------------------------------------------------------
 
@@ -317,7 +323,7 @@ class Rewrite:
         n, touched, _ = self.new.add(entry, wall_ms=self.clock().wall_ms)
         self.new.fold.fold_due(self.new.clock.last)
         self._follow_claims()
-        self._records.append(PutEntry(n, entry, touched, own=False))
+        self._records += [PutEntry(n, entry, touched, own=False), *self.new.take_opened()]
         self._body_bytes += len(entry.body)
         if len(self._records) >= _COMMIT_ENTRIES or self._body_bytes >= _COMMIT_BYTES:
             self._commit()

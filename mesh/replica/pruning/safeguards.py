@@ -79,8 +79,14 @@ def check_own_tips(old: EntryStore, new: EntryStore) -> None:
             raise own_log_differs()
 
 
+def check_keys(old: EntryStore, new: EntryStore, wall_ms: int) -> None:
+    """Wait for a key rather than exchange what this node reads for what it cannot read yet."""
+    if new.locked and new.awaits_key(wall_ms) and len(old.store.origins):
+        raise Unavailable("this node has no key for the pruning yet", hint="the node tries again")
+
+
 def check_open_work(
-    old: EntryStore, new: EntryStore, late: AbstractSet[WorknodeId]
+    old: EntryStore, new: EntryStore, late: AbstractSet[WorknodeId], wall_ms: int
 ) -> Iterator[None]:
     """
     Refuse a pruning that drops a task which was open at its floors.
@@ -92,8 +98,13 @@ def check_open_work(
     assert pruning is not None
     if not reaches_floors(old, pruning):
         return
+    subtrees = (*old.readers.of(old.author, wall_ms),)
+    is_restricted = old.keychain.is_on and old.store.root not in subtrees
     for node in old.store.unfinished():
         yield
+        # It has not seen the end of a task in a subtree that it has lost.
+        if is_restricted and not old.store.authorization_origins().is_within(node, subtrees):
+            continue
         if node in new.store.origins or not _is_open(old, node):
             continue
         # Restoring an archived ancestor reopens it, too.

@@ -14,6 +14,7 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.boxes import is_encrypted
 from capability.entry import KIND_GENESIS, LANE_DATA, Entry
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
@@ -36,6 +37,7 @@ from mesh.replica.repair.recovery import (
     encode_set_aside,
 )
 from mesh.replica.repair.reissue import IN_DOUBT, META_REISSUED, META_STRANDED
+from mesh.replica.state.entry_store import META_UNOPENED
 from mesh.replica.state.fold import touched_by
 from mesh.replica.write.genesis import META_MESH
 
@@ -217,6 +219,8 @@ def records_of(
         PutEntry(n, entry, touched_by(data_of(entry)), own=entry.header.author == author)
         for n, entry in enumerate(placed, start=1)
     ]
+    if any(map(is_encrypted, placed)):
+        records.append(PutMeta(META_UNOPENED, b"1"))
     records += [PutPruning(salvaged.pruning)] if salvaged.pruning else []
     records += [PutMeta(key, value) for key, value in metas.items() if value]
     records += [PutPending(slot, data) for slot, data in salvaged.pending]

@@ -20,9 +20,12 @@ from typing import Final, cast
 
 from attrs import evolve
 
-from capability.data_body import Data, decode_data, encode_data, parse_op
+from capability.boxes import Position, encrypt_data
+from capability.data_body import Data, encode_data, parse_op
 from capability.entry import (
+    DATA_KINDS,
     KIND_DATA,
+    KIND_ENCRYPTED,
     LANE_AUTHORITY,
     LANE_DATA,
     Entry,
@@ -30,7 +33,7 @@ from capability.entry import (
     decode_entry,
     make_entry,
 )
-from capability.errors import CapabilityError, FormError
+from capability.errors import CapabilityError
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, Signer
 from capability.lane import Lane, Placement
@@ -48,7 +51,9 @@ from mesh.core.status_texts import DIVERGED, RECOVERING
 from mesh.replica.repair.original import QUIET_MS, OriginalWatch
 from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.required import origins_in
 from mesh.replica.transient import lasting_members
+from mesh.replica.write import boxing
 from mesh.replica.write.session_grants import SessionGrants
 from mesh.worknode.state.store import Origin
 
@@ -294,15 +299,10 @@ class _Resigner:
         own_log = self.entry_store.ledger.lane(old.author, old.lane)
         seq, prev = own_log.tip if own_log is not None else (0, self.mesh_id)
         hlc = self.entry_store.clock.tick(0)
-        if old.kind == KIND_DATA:
-            try:
-                data = decode_data(body)
-            except FormError:
-                pass
-            else:
-                body = self._renumbered(
-                    data, age=hlc - old.hlc, first=first, old=old.seq, new=seq + 1
-                )
+        kind = old.kind
+        if (data := self.entry_store.data_of(evolve(entry, body=body))) is not None:
+            data = self._renumbered(data, age=hlc - old.hlc, first=first, old=old.seq, new=seq + 1)
+            kind, body = self._encoded(data, Position(self.mesh_id, old.author, seq + 1))
         resigned = make_entry(
             self.signer,
             mesh_id=self.mesh_id,
@@ -310,13 +310,26 @@ class _Resigner:
             seq=seq + 1,
             prev=prev,
             hlc=hlc,
-            kind=old.kind,
+            kind=kind,
             leaf=self._grant_to_cite(entry, hlc),
             body=body,
         )
         self._ids[entry.id] = resigned.id
         self.resigned_count += 1
         return resigned
+
+    def _encoded(self, data: Data, position: Position) -> tuple[int, bytes]:
+        """Return the kind and the body. Each operation of an encrypted one keeps its key."""
+        entry_store = self.entry_store
+        if key := next(filter(None, data.keys or ()), None):
+            body = encrypt_data(data, position, data.keys or (), epoch=key.epoch)
+            return KIND_ENCRYPTED, body.encode()
+        wall_ms = milliseconds(entry_store.clock.last)
+        if (epoch := boxing.epoch_for(entry_store, [()], wall_ms)) is None:
+            return KIND_DATA, encode_data(data)
+        for node, create in origins_in(data):
+            entry_store.fold.learn_origin(node, create)
+        return KIND_ENCRYPTED, boxing.converted(entry_store, data, position, epoch)
 
     def _grant_to_cite(self, entry: Entry, hlc: int | None = None) -> bytes:
         """
@@ -328,7 +341,7 @@ class _Resigner:
         """
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
-        if old.kind != KIND_DATA or not leaf or self._authorizes(leaf, old.author, hlc):
+        if old.kind not in DATA_KINDS or not leaf or self._authorizes(leaf, old.author, hlc):
             return leaf
         data = self.entry_store.data_of(entry)
         session_grants = SessionGrants(self.entry_store, old.author)
@@ -351,8 +364,8 @@ class _Resigner:
         authority = self.entry_store.ledger.authority(leaf, author)
         return authority is not None and authority.nbf_ms <= milliseconds(hlc) < authority.exp_ms
 
-    def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
-        """Encode an entry's operations moved from seq *old* to *new*, adjusting dots and ages."""
+    def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> Data:
+        """Return an entry's operations moved from seq *old* to *new*, adjusting dots and ages."""
 
         def shift_dot(dot: Value) -> Value:
             r, index = cast("tuple[int, int]", dot)
@@ -380,7 +393,7 @@ class _Resigner:
 
         refs = tuple(self._ids.get(ref, ref) for ref in data.refs)
         ops = tuple(map(shift_op, data.ops))
-        return encode_data(evolve(data, refs=refs, ops=ops, registers=None))
+        return evolve(data, refs=refs, ops=ops, registers=None, parsed=None)
 
 
 def _operations(data: Data | None) -> list[Op]:

@@ -13,11 +13,12 @@ invalidates everything from there on. Earlier entries stay valid.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from attrs import evolve
 
+from capability.data_body import Data
 from capability.entry import (
     KIND_DATA,
     LANE_AUTHORITY,
@@ -62,6 +63,8 @@ from mesh.replica.repair.reissue import (
     reissue_order,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, encode_row_marker, entries_of
+from mesh.replica.state import former_keys
+from mesh.replica.state.keychain import Keychain
 from mesh.replica.write.stubs import META_STUBS
 
 _PROOF_BYTES_MAX: Final = 2048
@@ -81,7 +84,9 @@ class RetiredKeyData:
     stranded: tuple[Entry, ...]
     unreadable: int
     #: Marks the set-aside entries that came from LOCAL rows (`mesh.replica.repair.rekeyed_rows`).
-    row_marker: bytes = b""
+    row_marker: bytes
+    #: What the old key could read.
+    keychain: Keychain
 
     @classmethod
     def of(
@@ -138,9 +143,13 @@ class RetiredKeyData:
         last = max((entry.header.seq for entry in stranded), default=0)
         rows = tuple(entries_of(salvaged.pending, old, salvaged.mesh_id, after=last))
         stranded += rows
-        row_marker = encode_row_marker(salvaged.meta, rows, stranded)
+        keychain = _keychain_of(salvaged, old)
+        row_marker = encode_row_marker(salvaged.meta, rows, stranded, keychain.data_of)
         salvaged = evolve(salvaged, proofs=tuple(proofs), pending=())
-        return cls(salvaged, tuple(log.placed), tuple(stranded), unreadable, row_marker)
+        return cls(salvaged, tuple(log.placed), tuple(stranded), unreadable, row_marker, keychain)
+
+    def stranded_bodies(self) -> Iterator[Data]:
+        return filter(None, map(self.keychain.data_of, self.stranded))
 
     def records(
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
@@ -166,12 +175,21 @@ class RetiredKeyData:
             )
         names = {**metas, META_STUBS: self.salvaged.meta.get(META_STUBS, b"")}
         if self.stranded:
+            keys = self.keychain.all_keys()
             names |= {
                 META_STRANDED: set_aside,
                 META_REISSUE: mode,
                 META_STRANDED_ROWS: self.row_marker,
+                former_keys.META: former_keys.encode(keys, author, self.salvaged.mesh_id),
             }
         return records_of(self.salvaged, self.placed, author, names)
+
+
+def _keychain_of(salvaged: SalvagedHome, old: Signer) -> Keychain:
+    log = PlacedLog(salvaged.empty_ledger())
+    log.take(it for it in salvaged.entries if it.header.lane == LANE_AUTHORITY)
+    earlier = former_keys.decode(salvaged.meta.get(former_keys.META), old, salvaged.mesh_id)
+    return Keychain.of(log.ledger, old, earlier)
 
 
 def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:

@@ -10,15 +10,15 @@ be sealed before any peer was reached.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Self
 
+from capability import verifier
 from capability.data_body import Data, build_data, encode_data, parse_op
 from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
 from capability.ids import NodeKey, session_id
 from capability.keys import Signer
 from capability.ops import Op
-from capability.verifier import data_of
 from crdt.classes import define, field
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -147,7 +147,10 @@ def _entry_from_rows(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int)
 
 
 def encode_row_marker(
-    meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]
+    meta: Mapping[str, bytes],
+    rows: Sequence[Entry],
+    stranded: Sequence[Entry],
+    data_of: Callable[[Entry], Data | None] = verifier.data_of,
 ) -> bytes:
     """
     Encode `META_STRANDED_ROWS`: the entries that need a duplicate check when reissued.
@@ -156,6 +159,7 @@ def encode_row_marker(
         meta: The old home's metadata.
         rows: The entries made from its buffered writes, which peers may have after a restore.
         stranded: All set-aside entries.
+        data_of: Decodes them.
     """
     before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)

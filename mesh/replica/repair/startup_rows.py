@@ -21,6 +21,7 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.boxes import decode_encrypted, rewritten
 from capability.data_body import Data, encode_data, parse_op
 from capability.entry import LANE_DATA, Entry, SignedHeader
 from capability.errors import FormError
@@ -196,6 +197,11 @@ class StartupRows:
         }
         if not duplicates:
             return entry.body
+        if data.keys is not None:
+            rows = tuple(b"" if at in duplicates else op for at, op in enumerate(data.ops))
+            position = self.entry_store.keychain.position_of(entry)
+            rest = evolve(data, ops=rows, parsed=None)
+            return rewritten(decode_encrypted(entry.body), position, data, rest).encode()
         # Nothing refers to the operations of such an entry, so their indexes may change.
         ops = tuple(op for at, op in enumerate(data.ops) if at not in duplicates)
         return encode_data(evolve(data, ops=ops, registers=None, parsed=None))

@@ -15,6 +15,9 @@ if it is on a losing branch of a fork, or if it follows the end of its lane.
   that required entries state (`required`), and `run_writes` what a runner may write. `rejections`
   explains a refusal. `dots` translates the entry's dots into local ones, `fast_path` applies
   register writes in bulk, and `event_drafts` collects the changes for subscribers.
+- Encryption: `keychain` has this node's keys, and `former_keys` those of a replaced node key.
+  `late_keys` parks the entries that they do not open, and `origin_paths` finds an item's key.
+  `texts` finds a redacted secret in boxes, and `pruned_notes` opens a manifest's sums.
 - Order: `causality` decides whether an author had seen an entry, and `witnesses` which heads a new
   entry may omit. `arrivals` records when late entries reached the keeper.
 - Snapshots: `eviction` moves finished tasks, files and results to disk. `snapshot` stores the

@@ -2,8 +2,8 @@
 The entry store: adds entries to the required set and handles changes of validity.
 
 Received, local and reloaded entries all pass through it. It keeps the entry table, the ledger and
-the fold consistent, parks entries with future timestamps, and determines which items must be
-rebuilt.
+the fold consistent, parks entries that have future timestamps or lack their key, and determines
+which items must be rebuilt.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from heapq import heappop, heappush
 from itertools import takewhile
 from typing import Final
 
-from capability.data_body import Data
+from capability.boxes import is_encrypted, plain_body
+from capability.data_body import EMPTY_BODY, Data
 from capability.entry import (
+    DATA_KINDS,
     KIND_DATA,
     KIND_REVOKE,
     KIND_ROTATE,
@@ -24,7 +26,8 @@ from capability.entry import (
     Entry,
     Header,
 )
-from capability.ids import NodeKey, WorknodeId
+from capability.epochs import Epochs
+from capability.ids import NodeKey, WorknodeId, body_hash
 from capability.ledger import Change, Ledger
 from capability.readers import Readers
 from capability.verdict import Verdict
@@ -36,10 +39,12 @@ from mesh.core.errors import NotHereYet, Replaced
 from mesh.core.inputs import Now
 from mesh.core.limits import EXPECTED_MAX, SKEW_MS_MAX
 from mesh.core.ports import LogReader
-from mesh.core.records import PutMeta, Record
+from mesh.core.records import PutMeta, PutOpened, Record
+from mesh.replica.state import late_keys
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import correction
 from mesh.replica.state.fold import Fold, entry_info, touched_by
+from mesh.replica.state.keychain import Keychain
 from mesh.replica.state.open_claims import OwnClaims
 from mesh.replica.state.paged_index import PagedLane
 from mesh.replica.state.parked_runs import ParkedRuns
@@ -64,6 +69,8 @@ META_PARKED: Final = "parked"
 META_UNVERIFIED: Final = "lent"
 #: Why the bootstrap data failed verification. The next load discards the data.
 META_BOOTSTRAP_FAILED: Final = "lent_false"
+#: Set while the log's index lacks the items in boxes, as after a repair.
+META_UNOPENED: Final = "unopened"
 
 
 def _retired_page(_: int) -> bytes:
@@ -81,10 +88,18 @@ class EntryStore:
     reader: LogReader
     #: This node's key. Its own entries are never parked.
     author: NodeKey = NodeKey(b"")
-    #: Decodes entry bodies (`capability.verifier`).
+    #: Decodes entry bodies (`capability.verifier`). In an encrypted mesh it opens their boxes.
     data_of: Callable[[Entry], Data | None] = data_of
     fold: Fold = field(init=False)
     readers: Readers = field(init=False)
+    keychain: Keychain = field(init=False)
+    #: The entries that are parked for lack of a key, by epoch, and those dated in the future.
+    locked: dict[bytes, set[int]] = field(factory=dict)
+    early: set[int] = field(factory=set)
+    #: The items that late keys have revealed in stored entries, until `take_opened`.
+    opened: list[tuple[WorknodeId, int]] | None = None
+    #: Whether a key has changed what this node reads of entries that it had applied.
+    has_widened: bool = False
     #: Stored but not committed, so not yet available from the reader.
     uncommitted: dict[int, Entry] = field(factory=dict)
     recent: dict[int, Entry] = field(factory=dict)
@@ -124,7 +139,10 @@ class EntryStore:
 
     def __attrs_post_init__(self) -> None:
         self.readers = Readers(self.ledger)
-        self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
+        self.keychain = Keychain(Epochs(self.ledger, self.readers, SKEW_MS_MAX))
+        self.fold = Fold(
+            self.store, self.table, self.ledger, self.data_at, self.touching, self.keychain
+        )
         self.parked_runs = ParkedRuns(self.data_at)
         self.claims = OwnClaims(self.store, self.author)
         self.store.pages.read = self.table.past.read = self.reader.table_page
@@ -158,6 +176,11 @@ class EntryStore:
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         return self.data_of(entry or self._found(n, self.reader.peek(n)))
 
+    def peek(self, n: int) -> Entry:
+        """Return entry *n* without caching it."""
+        entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
+        return entry or self._found(n, self.reader.peek(n))
+
     def _found(self, n: int, entry: Entry | None) -> Entry:
         self.require_current()
         if entry is None and self.is_behind:
@@ -177,10 +200,9 @@ class EntryStore:
             raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         self.require_current()
         found = self.reader.touching(node)
-        last = found[-1] if found else 0
-        # Between the end of a commit and `committed`, its entries are in both places. A commit
-        # includes everything uncommitted, so entries missing from the log follow all those in it.
-        return found + [n for n in self.touch_uncommitted.get(node, ()) if n > last]
+        # Between the end of a commit and `committed`, its entries are in both places.
+        recent = self.touch_uncommitted.get(node)
+        return sorted({*found, *recent}) if recent else found
 
     def committed(self) -> None:
         """After a database commit, free the in-memory copies of what is now on disk."""
@@ -230,6 +252,8 @@ class EntryStore:
         self.settle(n, entry, data, wall_ms=wall_ms)
         if change:
             self.apply_change(change)
+        if self.ledger.key_entries and entry.header.lane == LANE_AUTHORITY:
+            late_keys.use_new_keys(self)
         return n, touched, change
 
     def take_revocation_flag(self) -> bool:
@@ -251,15 +275,17 @@ class EntryStore:
         """
         header = entry.header
         if self.ledger.requires(header, entry.id):
-            self.fold.learn_origins(data)
+            self.fold.learn_origins(n, data)
         else:
             self.table.required[n] = 0
         verdict, reason = self.ledger.validate(header, entry.id)
         self.table.set_verdict(n, verdict, reason)
+        is_unread = data is None and header.lane == LANE_DATA and not late_keys.lock(self, n, entry)
         if verdict is not Verdict.COUNTS:
             self.fold.refuse(str(reason))
-        elif data is None and header.lane == LANE_DATA:
-            self.fold.refuse("malformed body" if header.kind == KIND_DATA else "unknown kind")
+        elif is_unread:
+            kinds = DATA_KINDS if self.keychain.is_on else (KIND_DATA,)
+            self.fold.refuse("malformed body" if header.kind in kinds else "unknown kind")
         if not self.observe(n, header, wall_ms=wall_ms):
             return
         if data is not None and self.table.should_apply(n):
@@ -279,6 +305,7 @@ class EntryStore:
         if header.lane != LANE_DATA:
             return True
         self.table.parked.add(n)
+        self.early.add(n)
         heappush(self._parked_heap, (header.hlc, n))
         self.parked_runs.park(n, header.hlc)
         return False
@@ -292,7 +319,9 @@ class EntryStore:
         while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
             hlc, n = heappop(self._parked_heap)
             due.append(n)
-            table.parked.remove(n)
+            self.early.remove(n)
+            if not any(n in it for it in self.locked.values()):
+                table.parked.remove(n)
             self.parked_runs.wake(n, hlc)
         due.sort()
         for n in due:
@@ -318,6 +347,37 @@ class EntryStore:
             return []
         self.parked_from = least
         return [PutMeta(META_PARKED, least.to_bytes(8, "big") if least else b"")]
+
+    # -- keys -----------------------------------------------------------------------------------
+
+    def take_opened(self) -> list[Record]:
+        """Return the records that add to the log's index what late keys have revealed."""
+        rows, self.opened = self.opened, None
+        return [] if rows is None else [PutOpened(tuple(rows)), PutMeta(META_UNOPENED, b"")]
+
+    def awaits_key(self, wall_ms: int) -> bool:
+        """Whether this node lacks a key that it is due, and so may not see what it may read."""
+        keychain = self.keychain
+        if not (keychain.is_on or self.ledger.links.has_restricted):
+            return False
+        paths = self.readers.of(self.author, wall_ms).values()
+        if not keychain.held:
+            return bool(paths) and (keychain.is_on or () not in paths)
+        standing = keychain.epochs.standing(wall_ms)
+        used = (keychain.held.keys() | self.locked.keys()) & standing.confirmed
+        return not all(keychain.covers(it, paths) for it in used - standing.ahead)
+
+    def is_exposed(self, entry: Entry) -> bool:
+        """Whether an entry has a full reader's operations in plain text."""
+        if entry.header.lane != LANE_DATA or is_encrypted(entry) or entry.body == EMPTY_BODY:
+            return False
+        return self.keychain.epochs.has_been_full_reader(entry.header.author)
+
+    def plain_body(self, entry: Entry) -> bytes | None:
+        """Return the signed body of an entry that a pruning has encrypted, if all of it opens."""
+        opened = self.keychain.open(entry) if entry.is_blanked and is_encrypted(entry) else None
+        body = None if opened is None else plain_body(opened)
+        return body if body is not None and body_hash(body) == entry.header.body_hash else None
 
     # -- places ---------------------------------------------------------------------------------
 
@@ -358,7 +418,7 @@ class EntryStore:
         self.fold.corrected |= orphans
         self.fold.fold_later(nodes | orphans)
         for n in gained:
-            self.fold.learn_origins(self.data_at(n))
+            self.fold.learn_origins(n, self.data_at(n))
 
     def _suspects(self, change: Change) -> set[int]:
         """Return the entries whose verdict may have changed."""
@@ -432,7 +492,7 @@ class EntryStore:
         gone = {node for n in lost for node in self._created_in(n)}
         others = {n for node in gone for n in self.touching(node) if self.table.required[n]}
         for n in sorted(others):
-            gone.difference_update(self._created_in(n))
+            gone.difference_update(self.fold.supplied_by(n))
         return self.fold.forget_origins(gone) if gone else set()
 
     def _created_in(self, n: int) -> Iterator[WorknodeId]:

@@ -42,6 +42,8 @@ from mesh.replica.state.dots import Dots, is_status_echo
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts, correction
 from mesh.replica.state.fast_path import PlainFold
+from mesh.replica.state.keychain import Keychain
+from mesh.replica.state.origin_paths import OriginPaths, extended
 from mesh.replica.state.required import origins_in
 from mesh.worknode.resumption.pruned import is_stub
 from mesh.worknode.state.origins import Stops
@@ -103,6 +105,7 @@ class Fold:
     ledger: Ledger
     data_at: Callable[[int], Data | None]
     touching: Callable[[WorknodeId], Iterable[int]]
+    keychain: Keychain
     #: Missing item → the operations waiting for its origin, as (n, index).
     waiting: dict[WorknodeId, dict[tuple[int, int], None]] = field(factory=dict)
     #: Rejected operations since start-up, by reason; for `status` and the audit.
@@ -116,6 +119,7 @@ class Fold:
     is_quiet: bool = False
     origins: Origins = field(init=False)
     dots: Dots = field(init=False)
+    paths: OriginPaths = field(init=False)
     #: The root and the scopes of operations that have waited; computed on first use.
     _stops: Stops | None = field(default=None, repr=False)
     _plain: PlainFold = field(init=False)
@@ -134,6 +138,7 @@ class Fold:
     def __attrs_post_init__(self) -> None:
         self.origins = self.store.authorization_origins()
         self.dots = Dots(self.table, self.ledger)
+        self.paths = OriginPaths(self.store)
         self._plain = PlainFold(self.store)
 
     @property
@@ -143,10 +148,57 @@ class Fold:
         should_apply = self.table.should_apply
         return len({op for ops in self.waiting.values() for op in ops if should_apply(op[0])})
 
-    def learn_origins(self, data: Data | None) -> None:
-        """Record the origins that a required body states, whether or not it is valid."""
+    def learn_origins(self, n: int, data: Data | None) -> None:
+        """Record the origins that the required entry *n* states, whether or not it is valid."""
+        if data is not None and data.keys is not None:
+            self._wake(self._add_boxed_origins(n, data, range(len(data.ops))))
+            return
         for node, payload in origins_in(data):
             self.learn_origin(node, payload)
+
+    def _add_boxed_origins(self, n: int, data: Data, indexes: Iterable[int]) -> list[WorknodeId]:
+        """Record the origins that are in the right box. Return the new items, for `_wake`."""
+        added = []
+        for index in indexes:
+            op = parse_op(data, index)
+            if op is not None and isinstance(create := op.payload, Create):
+                origin = Origin(create.parent, create.key_class, create.key)
+                if self._is_in_its_box(n, data, index) and self.store.add_origin(op.node, origin):
+                    added.append(op.node)
+        return added
+
+    def supplied_by(self, n: int) -> list[WorknodeId]:
+        """Return the items whose origins entry *n* states in a way that counts."""
+        data = self.data_at(n)
+        if data is None or data.keys is None:
+            return [node for node, _ in origins_in(data)]
+        creates = ((it, parse_op(data, it)) for it in range(len(data.ops)))
+        return [
+            op.node
+            for index, op in creates
+            if op and isinstance(op.payload, Create) and self._box_verdict(data, index) is True
+        ]
+
+    def _is_in_its_box(self, n: int, data: Data, index: int) -> bool:
+        """Whether all readers of an operation's item open its box. If that is unknown, queue it."""
+        verdict = self._box_verdict(data, index)
+        if isinstance(verdict, bool):
+            return verdict
+        self.waiting.setdefault(verdict, {})[(n, index)] = None
+        return False
+
+    def _box_verdict(self, data: Data, index: int) -> bool | WorknodeId:
+        """Return whether an operation is in a right box, or the item whose origin that needs."""
+        op = parse_op(data, index)
+        key = data.keys[index] if data.keys else None
+        assert op is not None and key is not None, "it has opened"
+        if self.keychain.is_for_full_readers(key):
+            return True
+        create = op.payload if isinstance(op.payload, Create) else None
+        path = self.paths.of(op.node if create is None else create.parent)
+        if not isinstance(path, tuple):
+            return path
+        return self.keychain.is_placed(key, path if create is None else extended(path, op.node))
 
     def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
@@ -156,6 +208,7 @@ class Fold:
         O(descendants + moves).
         """
         touched = self.store.forget_origins(gone)
+        self.paths.forget()
         if self._stops is not None:
             self._stops.ends.clear()
         self.origins = self.store.authorization_origins()
@@ -164,20 +217,27 @@ class Fold:
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
         """Record one origin, and authorize the operations that waited for it."""
         birth = Origin(payload.parent, payload.key_class, payload.key)
-        if self.store.add_origin(node, birth):
-            self._wake(node)
+        if self.store.add_origin(node, birth) and node in self.waiting:
+            self._wake([node])
 
-    def _wake(self, node: WorknodeId) -> None:
-        waiting = self.waiting.pop(node, {})
-        if not waiting or self._wait_above(node, waiting):
-            return
-        by_entry: dict[int, list[int]] = {}
-        for n, index in waiting:
-            by_entry.setdefault(n, []).append(index)
-        for n, indexes in by_entry.items():
-            if self.table.should_apply(n):
-                data = self._body(n)
-                if data is not None:
+    def _wake(self, revealed: list[WorknodeId]) -> None:
+        """Retry what has waited for these items. An encrypted create may then reveal more."""
+        for node in revealed:
+            waiting = self.waiting.pop(node, {})
+            if not waiting or self._wait_above(node, waiting):
+                continue
+            by_entry: dict[int, list[int]] = {}
+            for n, index in waiting:
+                by_entry.setdefault(n, []).append(index)
+            for n, indexes in by_entry.items():
+                states_origins = self.keychain.is_on and self.table.required[n]
+                if not (states_origins or self.table.should_apply(n)):
+                    continue
+                if (data := self._body(n)) is None:
+                    continue
+                if states_origins and data.keys is not None:
+                    revealed += self._add_boxed_origins(n, data, sorted(indexes))
+                if self.table.should_apply(n):
                     self.fold(self._facts(n), data, indexes=indexes)
 
     def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
@@ -217,6 +277,10 @@ class Fold:
             drop_oldest(self._bodies, _BODIES_MAX)
         return self._bodies[n]
 
+    def forget_bodies(self) -> None:
+        """Call this when a key may open more of them."""
+        self._bodies.clear()
+
     def fold(
         self,
         facts: EntryInfo,
@@ -226,7 +290,7 @@ class Fold:
         only: Collection[WorknodeId] | None = None,
     ) -> None:
         """Apply a valid entry's operations: all, those at *indexes*, or those on *only*."""
-        authority = self._authority(facts)
+        authority = self._authority(facts, data)
         if authority is None:
             return
         events = EventDrafts(facts, data.session)
@@ -245,7 +309,9 @@ class Fold:
             op = parse_op(data, index)
             if op is None:
                 self._refuse_malformed(data, index)
-            elif only is None or op.node in only:
+            elif (only is None or op.node in only) and (
+                data.keys is None or self._is_in_its_box(facts.n, data, index)
+            ):
                 self.fold_op(context, index, op)
         if moves:
             self.store.move(moves)
@@ -253,13 +319,20 @@ class Fold:
             self.drafts.extend(events.drafts())
 
     def _refuse_malformed(self, data: Data, index: int) -> None:
-        if self.ledger.pruning is None or not is_padding(data.ops[index]):
+        may_be_padded = self.ledger.pruning is not None or data.keys is not None
+        if not may_be_padded or not is_padding(data.ops[index]):
             self.refuse("malformed or unknown operation")
 
-    def _authority(self, facts: EntryInfo) -> Authority | None:
+    def _authority(self, facts: EntryInfo, data: Data) -> Authority | None:
         if facts.n in self.table.adopted:
             return self.ledger.adopter(self.table.header(facts.n), facts.id)
-        return self.ledger.authority(facts.leaf, facts.author)
+        authority = self.ledger.authority(facts.leaf, facts.author)
+        may_be_restricted = self.ledger.links.has_restricted and data.keys is None and data.ops
+        if may_be_restricted and authority is not None and authority.is_restricted:
+            # Nobody encrypts such an entry later, so that it cannot make the keeper prune.
+            self.refuse("not encrypted")
+            return None
+        return authority
 
     def fold_op(self, context: Context, index: int, op: Op) -> None:
         """Authorize one operation and apply it if permitted; a move is queued for the caller."""

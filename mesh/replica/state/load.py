@@ -9,12 +9,14 @@ check that both give the same result.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import chain
 
 from capability.entry import Entry, SignedHeader, decode_signed_header
 from capability.errors import FormError
 from capability.form import record
 from capability.ids import NodeKey, root_worknode
+from capability.keys import Signer
 from capability.ledger import Change, Ledger
 from capability.pruning import Pruning, decode_pruning
 from capability.verifier import ED25519, Verifier
@@ -26,10 +28,11 @@ from mesh.core.errors import DamagedRecord, StorageError
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.ports import LogReader
 from mesh.core.progress import with_progress
-from mesh.replica.state import snapshot
+from mesh.replica.state import former_keys, late_keys, snapshot
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.entry_store import META_PARKED, META_UNVERIFIED, EntryStore
+from mesh.replica.state.entry_store import META_PARKED, META_UNOPENED, META_UNVERIFIED, EntryStore
 from mesh.replica.state.fold import entry_info
+from mesh.replica.state.pruned_notes import read_notes
 from mesh.worknode.state.store import Store
 
 _PROOF_BYTES_MAX = 2048
@@ -43,9 +46,12 @@ def load_entry_store(
     wall_ms: int,
     rules: int,
     verifier: Verifier = ED25519,
+    signer: Signer | None = None,
 ) -> EntryStore:
     """
     Load the stored entries, their validity and the tree state, using a snapshot if possible.
+
+    In an encrypted mesh, it reads what the keys given to *signer* open.
 
     Raises:
         StorageError: The log is inconsistent.
@@ -55,22 +61,20 @@ def load_entry_store(
     saved = reader.snapshot()
     if saved is None or not 0 < saved[0] <= reader.last_n():
         saved = None
+    empty = partial(empty_entry_store, reader, mesh_id, author, verifier, signer)
     try:
-        return _load(
-            empty_entry_store(reader, mesh_id, author, verifier),
-            saved,
-            wall_ms=wall_ms,
-            rules=rules,
-        )
+        return _load(empty(), saved, wall_ms=wall_ms, rules=rules)
     except snapshot.Unreadable, DamagedRecord:
         # The snapshot may have been partly restored, so start again from an empty state.
-        return _load(
-            empty_entry_store(reader, mesh_id, author, verifier), None, wall_ms=wall_ms, rules=rules
-        )
+        return _load(empty(), None, wall_ms=wall_ms, rules=rules)
 
 
 def empty_entry_store(
-    reader: LogReader, mesh_id: bytes, author: NodeKey, verifier: Verifier
+    reader: LogReader,
+    mesh_id: bytes,
+    author: NodeKey,
+    verifier: Verifier,
+    signer: Signer | None = None,
 ) -> EntryStore:
     """Return a store without entries, ready for those of the log in *reader*."""
     table = EntryTable()
@@ -79,9 +83,15 @@ def empty_entry_store(
     store = Store(
         root_worknode(mesh_id), table.order, table.dot_id, author=author, scopes=ledger.links.scopes
     )
+    entry_store = EntryStore(ledger, table, store, Clock(), reader, author, verifier.data)
+    keychain = entry_store.keychain
+    if signer is not None:
+        keychain.recipient = signer
+        keychain.lent = former_keys.decode(reader.meta(former_keys.META), signer, mesh_id)
     if pruning is not None:
         store.manifest, store.pruned_keys = pruning.manifest, pruning.manifest.keys
-    return EntryStore(ledger, table, store, Clock(), reader, author, verifier.data)
+        store.notes = read_notes(pruning.manifest.notes, keychain)
+    return entry_store
 
 
 def stored_pruning(reader: LogReader) -> Pruning | None:
@@ -121,6 +131,9 @@ def _load(
         )
     else:
         _set_verdicts(entry_store, wall_ms, after=0)
+    late_keys.read_keys(entry_store)
+    if entry_store.reader.meta(META_UNOPENED) is not None:
+        entry_store.opened = []
     entry_store.fold.is_quiet = True
     unsaved = range(entry_store.saved_n + 1, table.last + 1)
     numbers = with_progress("building the state (3/3)", unsaved, len(unsaved))
@@ -138,6 +151,12 @@ def _load(
 def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
     """Apply the entries after the snapshot, and rebuild items whose writes changed validity."""
     try:
+        for n in sorted(basis.parked):
+            entry = entry_store.read(n)
+            if (data := entry_store.data_of(entry)) is None:
+                late_keys.lock(entry_store, n, entry)
+            elif data.keys is not None:
+                late_keys.reveal(entry_store, n, data)
         for n in tail:
             _fold_one(entry_store, n)
         snapshot.settle(entry_store, basis)
@@ -249,7 +268,11 @@ def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
 def _fold_one(entry_store: EntryStore, n: int) -> None:
     entry: Entry = entry_store.read(n)
     data = entry_store.data_of(entry)
-    if entry_store.table.required[n]:
-        entry_store.fold.learn_origins(data)
+    if data is None:
+        late_keys.lock(entry_store, n, entry)
+    elif entry_store.opened is not None and data.keys is not None:
+        late_keys.reveal(entry_store, n, data)
+    elif entry_store.table.required[n]:
+        entry_store.fold.learn_origins(n, data)
     if data is not None and entry_store.table.should_apply(n):
         entry_store.fold.fold(entry_info(n, entry), data)

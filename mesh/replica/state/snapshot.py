@@ -226,7 +226,7 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
     if nodes:
         entry_store.fold.fold_again(nodes)
     for n in gained:
-        entry_store.fold.learn_origins(entry_store.data_at(n))
+        entry_store.fold.learn_origins(n, entry_store.data_at(n))
 
 
 def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:

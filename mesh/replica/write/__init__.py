@@ -13,6 +13,9 @@ finish a task, and `grants` builds the grants of sessions and tickets.
 Buffered writes take a cheaper path: they are stored as *rows* (`pending`), each in a *slot*,
 coalesced, and sealed later.
 
+In an encrypted mesh, `boxing` chooses the key of each operation, `sharing` gives keys to members,
+and `restricting` keeps READ out of a restricted grant.
+
 `genesis` makes the first records of a home. `stubs` creates a pruned item again when a late write
 names it, and `stub_runs` adds what the task's runs need in order to report and deliver.
 """

@@ -35,6 +35,8 @@ META_MESH_NAME: Final = "mesh_name"
 META_JOIN_SEED: Final = "join_seed"
 #: The encoded ticket chain and the member grant derived from it, as sent in the hello.
 META_JOIN_CHAIN: Final = "join_chain"
+#: The public recovery key, which gets the keys of an encrypted mesh. The genesis has only its hash.
+META_RECOVERY_KEY: Final = "recovery_key"
 
 
 def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from capability.authority import Authority
-from capability.data_body import build_data, encode_data
+from capability.data_body import Data, build_data, encode_data
 from capability.ids import WorknodeId
 from capability.limits import REFS_MAX
 from capability.ops import Op, WireDot
@@ -41,6 +41,8 @@ class Group:
     replies: list[tuple[int, tuple[WorknodeId, ...]]] = field(factory=list)
     sealed_slots: list[int] = field(factory=list)
     size: int = 0
+    #: The epoch in which it is encrypted; None in a plain mesh.
+    epoch: bytes | None = None
     events: EventDrafts = field(init=False)
     context: Context = field(init=False)
     _ref_at: dict[bytes, int] = field(init=False)
@@ -76,8 +78,11 @@ class Group:
         return at
 
     def body(self) -> tuple[bytes, tuple[WorknodeId, ...]]:
-        """Return the encoded body and the items that it touches."""
-        data = build_data(
+        """Return the plain body and the items that it touches."""
+        data = self.data()
+        return encode_data(data), data.nodes
+
+    def data(self) -> Data:
+        return build_data(
             self.ops, session=self.session, refs=tuple(self.refs), nheads=len(self.heads)
         )
-        return encode_data(data), data.nodes

@@ -137,6 +137,8 @@ class Store:
     forgotten: int = 0
     #: The manifest of the latest pruning, and its keys.
     manifest: Manifest | None = field(default=None, repr=False, eq=False)
+    #: The parts of its notes that this node reads. It is replaced when a key opens more.
+    notes: Mapping[str, Sequence[bytes]] = field(factory=dict, repr=False, eq=False)
     pruned_keys: PrunedKeys = field(factory=PrunedKeys, repr=False, eq=False)
     finder: Finder | None = field(default=None, repr=False, eq=False)
     inheritance: Inheritance = field(factory=Inheritance, repr=False, eq=False)

@@ -39,7 +39,7 @@ class Redactable(Protocol):
     @property
     def store(self) -> Store: ...
 
-    def body_of(self, entry_id: bytes, /) -> bytes: ...
+    def text_at(self, pointer: bytes, /) -> bytes | None: ...
 
 
 def _pointers(store: Store) -> list[bytes]:
@@ -65,24 +65,20 @@ def redactions(replica: Redactable) -> dict[bytes, str]:
     if not (pointers := _pointers(store)):
         return {}
     for pointer in pointers:
-        if pointer not in store.secrets:
-            body = replica.body_of(POINTER.unpack(pointer)[0])
-            if body:
-                store.secrets[pointer] = _text_at(pointer, body)
+        if pointer not in store.secrets and (data := replica.text_at(pointer)) is not None:
+            store.secrets[pointer] = _legible(data)
     secrets = ((pointer, store.secrets.get(pointer, "")) for pointer in pointers)
     return {pointer: secret for pointer, secret in secrets if len(secret) >= SECRET_CHARS_MIN}
 
 
-def redacted_texts(store: Store, body_of: Callable[[bytes], bytes]) -> set[str]:
+def redacted_texts(store: Store, text_at: Callable[[bytes], bytes | None]) -> set[str]:
     """Return the texts at which the redactions of *store* point in any log, without caching."""
-    texts = (_text_at(it, body_of(POINTER.unpack(it)[0])) for it in _pointers(store))
+    texts = (_legible(text_at(it) or b"") for it in _pointers(store))
     return {text for text in texts if len(text) >= SECRET_CHARS_MIN}
 
 
-def _text_at(pointer: bytes, body: bytes) -> str:
-    """Return the text at *pointer*; empty if a pruning has left mostly asterisks or padding."""
-    _, offset, length = POINTER.unpack(pointer)
-    data = body[offset : offset + length]
+def _legible(data: bytes) -> str:
+    """Return a secret as text; empty if a pruning has left mostly asterisks or padding."""
     legible = len(data.translate(None, b"*\0"))
     is_erased = legible < SECRET_CHARS_MIN and 2 * legible < len(data)
     return "" if is_erased else data.decode(errors="replace")
