@@ -11,12 +11,13 @@ from typing import Final
 
 from capability.data_body import parse_op
 from capability.entry import LANE_DATA
-from capability.ids import NodeKey
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.replica.replica import Replica
+from mesh.replica.rights import may_read
 from mesh.replica.transient import current_members, is_ephemeral
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.selection import AWAY_BEATS
@@ -69,7 +70,17 @@ class Claimants:
                 absent.append(member)
         if not absent:
             return None
-        return Shares(tuple(filter(has_share, near)) or (replica.author,), tuple(absent))
+        present = tuple(filter(has_share, near))
+
+        def among_readers(task: WorknodeId) -> Shares:
+            def is_reader(member: NodeKey) -> bool:
+                return may_read(replica, member, task, now.wall_ms)
+
+            readers = tuple(filter(is_reader, present))
+            return Shares(readers or (replica.author,), tuple(filter(is_reader, absent)))
+
+        narrowing = among_readers if replica.entry_store.ledger.links.has_restricted else None
+        return Shares(present or (replica.author,), tuple(absent), narrowing)
 
     def claimed_ms(self, replica: Replica, member: NodeKey) -> int:
         """Return when a member last claimed a task. Cost: O(its new entries since then)."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from capability.authority import Authority
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, Claim, Op
 from capability.verdict import Verdict
+from mesh.core.ports import MayRead
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import VALID, authorize_op
 
@@ -30,6 +32,13 @@ def may_read(replica: Replica, member: NodeKey, item: WorknodeId, wall_ms: int) 
 def reads_all(replica: Replica, member: NodeKey, wall_ms: int) -> bool:
     """Whether *member* is a full reader. A duty that concerns the whole mesh needs that."""
     return may_read(replica, member, replica.store.root, wall_ms)
+
+
+def reading(replica: Replica, wall_ms: int) -> MayRead | None:
+    """Return `may_read` for many tests at one time; None if it always holds."""
+    if not replica.entry_store.ledger.links.has_restricted:
+        return None
+    return partial(may_read, replica, wall_ms=wall_ms)
 
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:

@@ -1,10 +1,10 @@
 """
 Arbiters: before a claim, a node asks the one node that decides who may make it.
 
-A task's arbiter is the asker (`mesh.swarm.askers`) that wins a rendezvous hash of the task. Nodes
-select their tasks by the same hash, so the claimant is usually its own arbiter. For a task below a
-rate, the outermost item that has a rate is hashed instead, so that one node counts all starts
-(`mesh.swarm.clearances`).
+A task's arbiter is the asker (`mesh.swarm.askers`) that may read the task, and wins a rendezvous
+hash of it. Nodes select their tasks by the same hash, so the claimant is usually its own arbiter.
+For a task below a rate, the outermost item that has a rate takes its place, so that one node counts
+all starts (`mesh.swarm.clearances`).
 
 A question travels back along the route on which the arbiter's heartbeats arrive, and the answer
 retraces the question's path. If a question cannot be forwarded, it returns to its asker, which
@@ -21,7 +21,7 @@ not those that are idle now, since nodes disagree far less about that.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from attrs import evolve
@@ -116,12 +116,15 @@ class Arbiters:
 
     # -- asking ---------------------------------------------------------------------------------
 
-    def _first_in_rank(self, item: Consult, others: frozenset[NodeKey]) -> NodeKey:
+    def _first_in_rank(self, item: Consult, others: Iterable[NodeKey], now: Now) -> NodeKey:
         subject = item.counts[-1].subtree if item.counts else item.task
+        if may_read := self.beats.reading(now.wall_ms):
+            # Any other node would never see the claims arrive.
+            others = [node for node in others if may_read(node, subject)]
         return min((self._own, *others), key=lambda node: weight(node, subject))
 
     def _ask(self, item: Consult, due_ms: int, now: Now) -> list[Effect]:
-        arbiter = self._first_in_rank(item, self.askers.live.difference(self._silent))
+        arbiter = self._first_in_rank(item, self.askers.live.difference(self._silent), now)
         if arbiter == self._own:
             ruling = self.clearances.decide(arbiter, item.task, item.attempt, item.counts, now)
             return [self._reply(item, arbiter, ruling, now)]
@@ -158,7 +161,7 @@ class Arbiters:
     def _reply(self, item: Consult, arbiter: NodeKey, ruling: Ruling, now: Now) -> Reply:
         live = self.askers.live
         # The others ask the same arbiter only if they see the same askers, and pass over none.
-        is_common = self.askers.is_settled(now) and arbiter == self._first_in_rank(item, live)
+        is_common = self.askers.is_settled(now) and arbiter == self._first_in_rank(item, live, now)
         barred = live.difference(self._silent) if is_common else ()
         return Reply(item.request, Advice(ruling, arbiter, tuple(sorted(barred))))
 

@@ -67,10 +67,14 @@ class HeadStarts:
         reports = [beat for key in alive if (beat := beats.last_beat(key)) and beat.idle]
         idle = {beat.author for beat in reports if still_idle(beat, backlog)}
         delay_s = min(measured_propagation_s(beats, alive, now), assumed_propagation_s(beats))
+        may_read = beats.reading(now.wall_ms) if reports else None
         ends_ms = {}
         for task in tasks:
             if task not in self._by_task:
-                ahead = _ahead(beats.signer.public, reports, task, backlog.region(task))
+                rivals = (
+                    [it for it in reports if may_read(it.author, task)] if may_read else reports
+                )
+                ahead = _ahead(beats.signer.public, rivals, task, backlog.region(task))
                 if not ahead:
                     return task, 0.0
                 self._by_task[task] = _HeadStart(now.mono_ms, ahead, backlog.current_claim(task))

@@ -1,7 +1,7 @@
 """
 Regions: their nodes, their workload, and which of them need help.
 
-Every node has every task, so helping a region just means claiming its tasks, without negotiation. A
+Every full reader has every task, so helping a region just means claiming its tasks. A
 region needs help while it has more ready tasks than idle agents, according to its nodes' latest
 heartbeats.
 """
@@ -19,6 +19,7 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.bounded import drop_oldest
 from mesh.core.inputs import Now
+from mesh.core.ports import MayRead
 from mesh.swarm.heartbeats import MISSED_MIN, Beat, Beats
 from mesh.swarm.selection import competitors
 from mesh.swarm.shares import weight
@@ -131,11 +132,21 @@ def overloaded_regions(
     others.sort(key=lambda name: (distances.get(name, math.inf), name))
     ages = {} if has_waited_enough(beats, waited_ms) else _ages(beats, now)
     backlog.refresh()
+    if may_read := beats.reading(now.wall_ms):
+        ages = {name: _readers(backlog, name, ages.get(name, {}), may_read, now) for name in others}
     return [
         name
         for name in others
         if _has_more(backlog, name, _idle_agents(beats, ages.get(name, {}), backlog), now)
     ]
+
+
+def _readers(
+    backlog: Backlog, region: str, ages: Mapping[NodeKey, float], may_read: MayRead, now: Now
+) -> dict[NodeKey, float]:
+    """Keep those of a region's nodes that may read all its most urgent tasks."""
+    tasks = list(islice(backlog.search.ready(now.wall_ms, (region,)), CANDIDATES_MAX))
+    return {key: age_s for key, age_s in ages.items() if all(may_read(key, it) for it in tasks)}
 
 
 def _idle_agents(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> int:
@@ -170,9 +181,11 @@ def task_to_help_with(
     shares = nsmallest(
         COUNTED_MAX, ((weight(own, task), task) for task in islice(last, CANDIDATES_MAX))
     )
+    may_read = beats.reading(now.wall_ms)
     best: tuple[int, WorknodeId] | None = None
     for share, task in shares:
-        ahead = _count_ahead(others, task, share, len(others) + 1 if best is None else best[0])
+        rivals = [it for it in others if may_read(it, task)] if may_read else others
+        ahead = _count_ahead(rivals, task, share, len(others) + 1 if best is None else best[0])
         if best is None or ahead < best[0]:
             best = ahead, task
         if not ahead:

@@ -17,6 +17,7 @@ from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from mesh.core.inputs import Now
+from mesh.core.ports import MayRead
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog.backlog import Backlog
@@ -76,7 +77,8 @@ def candidates(
     # Each task of a batch lies beyond the others' shares that the previous one has passed over.
     window += min(2 * nodes * len(backlog.promised), _BATCH_WINDOW_MAX)
     tasks = chain((best,), islice(equal, window))
-    return _own_share(beats.signer.public, rivals, backlog.slots.with_room(tasks)) or [best]
+    with_room = backlog.slots.with_room(tasks)
+    return _own_share(beats.signer.public, rivals, with_room, beats.reading(now.wall_ms)) or [best]
 
 
 def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
@@ -91,13 +93,14 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
 
 
 def _own_share(
-    own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
+    own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId], may_read: MayRead | None
 ) -> list[WorknodeId]:
     """Return the first task that hashes to this node, or else all, by how it ranks for them."""
     skipped = []
     for task in tasks:
         mine = weight(own, task)
-        if all(mine < weight(rival, task) for rival in rivals):
+        readers = [it for it in rivals if may_read(it, task)] if may_read else rivals
+        if all(mine < weight(rival, task) for rival in readers):
             return [task]
         skipped.append((mine, task))
     return [task for _, task in sorted(skipped)]

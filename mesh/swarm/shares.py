@@ -33,6 +33,8 @@ class Shares:
 
     present: tuple[NodeKey, ...]
     absent: tuple[NodeKey, ...]
+    #: Returns the shares of the machines that may read a task, of which none may be absent.
+    among_readers: Callable[[WorknodeId], Shares] | None = None
 
     @property
     def searched_max(self) -> int:
@@ -55,8 +57,9 @@ class Shares:
         others = []
         has_own = False
         for place, task in enumerate(islice(tasks, self.searched_max)):
-            own = min([weight(node, task) for node in self.present])
-            ahead = sum([weight(node, task) < own for node in self.absent])
+            shares = self.among_readers(task) if self.among_readers else self
+            own = min([weight(node, task) for node in shares.present])
+            ahead = sum([weight(node, task) < own for node in shares.absent])
             if ahead and not is_divided_otherwise(task):
                 others.append((ahead, -place, task))
             elif wanted(task):

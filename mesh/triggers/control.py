@@ -16,6 +16,7 @@ from capability.ids import NodeKey, WorknodeId, digest
 from crdt.classes import frozen
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
+from mesh.core.ports import MayRead
 from mesh.core.writes import Write
 from mesh.worknode.backlog.backlog import Backlog
 from mesh.worknode.lookup.reading import Readable
@@ -33,6 +34,8 @@ class View:
     backlog: Backlog
     #: Includes this node.
     live: Callable[[], Sequence[NodeKey]]
+    #: None in a mesh that restricts nobody.
+    may_read: MayRead | None = None
 
 
 @frozen
@@ -95,14 +98,19 @@ def describe_error(error: Exception) -> str:
     return f"its stored data cannot be read: {type(error).__name__}: {error}"
 
 
-def stagger_ms(view: View, cause: bytes) -> int:
+def stagger_ms(view: View, item: WorknodeId, cause: bytes) -> int:
     """
-    Return how long this node waits before running an automated action that is due.
+    Return how long this node waits before running an automated action of *item* that is due.
 
-    Each live node gets a different delay for the same *cause*, so usually only the first one acts.
+    Each live node that may read *item* gets a different delay for the same *cause*, so usually only
+    the first one acts. Restricted members come last, since they may not see all that it concerns.
     """
-    me = view.replica.author
-    mine = digest(_ORDER, me + cause)
-    return STAGGER_MS * sum(
-        digest(_ORDER, node + cause) < mine for node in view.live() if node != me
-    )
+    may_read = view.may_read
+
+    def rank(node: NodeKey) -> tuple[bool, bytes]:
+        is_restricted = may_read is not None and not may_read(node, view.replica.store.root)
+        return is_restricted, digest(_ORDER, node + cause)
+
+    mine = rank(view.replica.author)
+    ahead = (node for node in view.live() if rank(node) < mine)
+    return STAGGER_MS * sum(may_read is None or may_read(node, item) for node in ahead)

@@ -146,7 +146,7 @@ class Escalations:
     def _is_turn(
         self, evaluator: ConditionEvaluator, alert: WorknodeId, cause: bytes, at_ms: int
     ) -> bool:
-        due_ms = at_ms + stagger_ms(evaluator.view, cause)
+        due_ms = at_ms + stagger_ms(evaluator.view, alert, cause)
         # Retry later in case the write fails now.
         self._agenda.put(
             (alert, NO_WORKNODE),

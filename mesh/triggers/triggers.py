@@ -291,7 +291,7 @@ class Triggers:
             yield Action(trigger.node, trigger.place, (), problem)
             return
         since_ms = max(cause.at_ms, self._resumed_ms + SETTLE_MS)
-        delay_ms = stagger_ms(view, key_of(trigger, cause, ""))
+        delay_ms = stagger_ms(view, trigger.node, key_of(trigger, cause, ""))
         for effect in missing:
             # Only this node can start its program, so it need not wait for a turn.
             due_ms = since_ms + (0 if effect.program else delay_ms)

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from capability.bodies import CAVEAT_FIELDS, CAVEAT_OPS
-from capability.ids import WorknodeId, session_id
+from capability.ids import NodeKey, WorknodeId, session_id
 from mesh.core import sessions
-from mesh.core.errors import Denied
+from mesh.core.errors import Denied, Precondition
 from mesh.operations.context import Context
+from mesh.replica.rights import may_read
 from mesh.replica.write.grants import revoked_by
 from mesh.replica.write.session_grants import REVOKED_HINT
+from mesh.worknode.lookup.names import path_of
 
 #: Programs whose sessions are agents, when a session is named after its process.
 AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
@@ -50,6 +52,18 @@ def require_not_revoked(context: Context) -> None:
     replica = context.node.replica
     if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
         raise Denied.of_grants(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
+
+
+def require_reader(context: Context, member: NodeKey, item: WorknodeId, duty: str) -> None:
+    """Raise Precondition unless *member* may read *item*, for which it is to be *duty*."""
+    replica = context.node.replica
+    if not may_read(replica, member, item, context.node.now().wall_ms):
+        name = context.labels()(member) or member.hex()[:8]
+        place = "the whole mesh" if item == replica.store.root else path_of(replica, item)
+        raise Precondition(
+            f"{name} cannot be {duty}, since it may not read {place}",
+            hint="choose another machine; to see what each one reads: mesh peers",
+        )
 
 
 def has_anywhere(context: Context, perms: int) -> bool:

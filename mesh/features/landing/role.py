@@ -15,11 +15,12 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Final, TypedDict
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from mesh.core.errors import Conflict
 from mesh.core.writes import RemoveFromSet, SetRegister, Write
+from mesh.features.agents.authority import require_reader
 from mesh.features.agents.claim_views import WorkView, work_view, writer_for
 from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
@@ -231,6 +232,11 @@ async def show(context: Context, args: LanderShowArgs) -> RoleView:
     return Role(context, args["repository"], args["branch"]).view()
 
 
+def _require_full_reader(context: Context, member: NodeKey) -> None:
+    """The role and its bundles lie below the root, since a branch may have tasks anywhere."""
+    require_reader(context, member, context.node.replica.store.root, "the lander of --via mesh")
+
+
 async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     """
     Make this node the only one that may merge into a branch, starting at `commit`.
@@ -238,6 +244,7 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     If `commit` is None, only check that this node is allowed to take that role.
     """
     node = context.node
+    _require_full_reader(context, node.node_key)
     role = Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
         view = role.require()
@@ -266,6 +273,7 @@ async def appoint(context: Context, args: LanderAppointArgs) -> Appointment:
     role = Role(context, args["repository"], args["branch"])
     member = node_of(context, args["who"])
     assert member.node is not None, "it is a node"
+    _require_full_reader(context, member.node)
     appointment = role.succession.appointment(role.epoch + 1, member.node)
     await context.submit([*folder_writes(context.node.replica.store, FOLDER), appointment])
     return {"name": member.name, "needs_take_over": role.epoch > 0}

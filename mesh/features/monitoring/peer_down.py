@@ -30,6 +30,7 @@ from mesh.node.polling import poll
 from mesh.node.route_problems import route_problems
 from mesh.node.stalls import Stalls
 from mesh.replica.replica import Replica
+from mesh.replica.rights import reads_all
 from mesh.replica.transient import forgotten, is_ephemeral, lasting_members, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.lookup.reading import read_fields
@@ -133,7 +134,8 @@ def is_reporter(node: Node, problem: Problem) -> bool:
     """Whether this node is the one to raise the alert for a *problem* of `down_peers`."""
     replica = node.replica
     now = node.now()
-    members = permanent_members(replica.entry_store)
+    permanent = permanent_members(replica.entry_store)
+    members = [key for key in permanent if reads_all(replica, key, now.wall_ms)]
     if node.node_key not in members:
         return False
     about = NodeKey(bytes.fromhex(problem.subject))
@@ -143,7 +145,7 @@ def is_reporter(node: Node, problem: Problem) -> bool:
     heard = {key: node.beats.last_heard_s(key, now) for key in members}
     live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
     live.sort(key=lambda key: (not has_any_channel(node, key), digest(_ORDER, about + key)))
-    # A restricted member cannot store the alert, so the others would raise it again.
+    # A member with only a subtree cannot store the alert, so the others would raise it again.
     live.sort(key=lambda key: is_restricted(replica.store, key))
     return silent_s >= DOWN_S + live.index(node.node_key) * RANK_DELAY_S
 

@@ -16,6 +16,7 @@ from capability.ids import NodeKey, digest
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.monitoring.channels import is_remote
 from mesh.node.node import Node
+from mesh.replica.rights import reads_all
 
 _FIELD: Final = "_alert_channels"
 #: Stands for the channels of a node that has only local ones. It equals no digest.
@@ -50,6 +51,7 @@ def sender_rank(node: Node, channel: str, topic: str = "") -> int:
     Count the responsive nodes that come before this one in sending to *channel*.
 
     A node that has not listed the channel, as one that may only read cannot, comes after them all.
+    A restricted member comes before nobody, since it would tell only of its subtrees.
     """
     name = channel_digest(node, channel, topic)
 
@@ -58,7 +60,9 @@ def sender_rank(node: Node, channel: str, topic: str = "") -> int:
         return isinstance(names, list) and name in names
 
     is_listed = has_channel(node.node_key)
-    others = (key for key in node.beats.alive(node.now()) if key != node.node_key)
+    now = node.now()
+    readers = (key for key in node.beats.alive(now) if reads_all(node.replica, key, now.wall_ms))
+    others = (key for key in readers if key != node.node_key)
     return sum(has_channel(key) for key in others if key < node.node_key or not is_listed)
 
 

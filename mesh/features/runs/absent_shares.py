@@ -23,6 +23,7 @@ from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.runs.takers import Takers, stopped_machines
 from mesh.features.splits.when_apart import member_name
 from mesh.operations.context import Context
+from mesh.replica.rights import may_read
 from mesh.swarm.heartbeats import ISOLATED_PERIODS_MIN
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog.urgency import PRIORITY_DEFAULT
@@ -130,11 +131,13 @@ class AbsentShares:
         return changed_ms <= loss.horizon_ms
 
     def _would_take(self, member: NodeKey, task: WorknodeId) -> bool:
+        node = self._context.node
+        if not may_read(node.replica, member, task, node.now().wall_ms):
+            return False
         if self._takers.knows_workers_of(member):
             return self._takers.has_taker_on(member, task)
         if member not in self._losses:
             return self._takers.has_agents(member)
-        node = self._context.node
         known = node.services.get(_Working).by_member
         heard_ms = node.beats.heard[member].heard_ms
         if member not in known or known[member][0] != heard_ms:

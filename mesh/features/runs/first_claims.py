@@ -19,6 +19,7 @@ from capability.ids import NodeKey
 from mesh.core.events import Event
 from mesh.node.node import Node
 from mesh.node.subscriptions import Reset, Subscription
+from mesh.replica.rights import reading
 from mesh.swarm.shares import weight
 
 #: Events within this time are handled together.
@@ -56,6 +57,9 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
     """Whether *event* is about a ready task that this node may claim at once."""
     if not isinstance(event, Event) or event.type not in _OFFERING:
         return False
+    now_ms = node.now().wall_ms
+    if may_read := reading(node.replica, now_ms):
+        rivals = [it for it in rivals if may_read(it, event.node)]
     if len(rivals) == 1 and event.actor in {node.node_key, *rivals}:
         # With only two nodes there are no head starts. The event's author goes first, since it has
         # heard of the task first.
@@ -63,7 +67,6 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
     else:
         own = weight(node.node_key, event.node)
         is_ahead = all(own < weight(rival, event.node) for rival in rivals)
-    now_ms = node.now().wall_ms
     if not is_ahead or node.tasks.waits.obstacle(event.node, now_ms) is not None:
         return False
     # With many ready tasks, every node is first for one, and all would claim at the same moment. So

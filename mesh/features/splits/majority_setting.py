@@ -18,7 +18,7 @@ from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.inputs import Barrier, Quorum
 from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister, Write
-from mesh.features.agents.authority import permission_filter, refuse_limited_token
+from mesh.features.agents.authority import permission_filter, refuse_limited_token, require_reader
 from mesh.features.splits.host_lists import lost_members
 from mesh.features.splits.when_apart import member_name
 from mesh.node.node import Node
@@ -63,6 +63,8 @@ async def setting_writes(
     if _keys(hosts) == _keys(old and old.hosts):
         return []
     _require_admin(context, swarm)
+    for key in hosts.among(replica.entry_store.ledger.members()) if hosts else ():
+        require_reader(context, key, swarm, "a host")
     if old is not None:
         await _require_old_majority(context, old.hosts)
         if majority_of(replica.store, swarm) != old:

@@ -15,6 +15,7 @@ from capability.values import TAG_LIST, Value
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Decide
 from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
+from mesh.features.agents.authority import require_reader
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
 from mesh.features.memory.index import ENDED_MAX, memory_index
@@ -106,6 +107,7 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     unable = abstaining(context.node)
     new = {_member(context, reference): reference for reference in (args["who"], *args["others"])}
     for key, reference in new.items():
+        require_reader(context, key, subtree, "a voter")
         if key in unable and key not in keys:
             raise Precondition(
                 f"the node {reference!r:.80} cannot vote on who may claim a task: it lost its "

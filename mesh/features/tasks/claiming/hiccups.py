@@ -18,6 +18,7 @@ from crdt.hlc import milliseconds
 from mesh.engine.claimants import Claimants
 from mesh.node.node import Node
 from mesh.operations.context import Context
+from mesh.replica.rights import reading
 from mesh.replica.transient import is_ephemeral
 from mesh.swarm.hiccups import Hiccup
 from mesh.swarm.selection import ACTIVE_MS
@@ -72,6 +73,10 @@ def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
     """Whether a loop must not start *task* during *hiccup*."""
     replica = node.replica
     store = replica.store
+    if may_read := reading(replica, node.now().wall_ms):
+        readers = (member for member in hiccup.beyond if may_read(member, task))
+        if not any(_was_working(node, hiccup, member) for member in readers):
+            return False
     holder = store.task_state(task).holder
     if holder is not None:
         # A takeover may go on. So may a claim that this node has made during the hiccup, since that
