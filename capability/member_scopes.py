@@ -7,7 +7,7 @@ from typing import Final
 from capability.authority import Authority
 from capability.bodies import SESSION
 from capability.ids import NodeKey, WorknodeId
-from capability.permissions import CREATE, OWN
+from capability.permissions import CREATE, OWN, READ
 from crdt.classes import define, field
 
 #: What a member needs in order to keep records about itself.
@@ -26,6 +26,8 @@ class MemberScopes:
         by_holder: The sorted scopes of each member or ticket.
         subtrees: All those scopes.
         has_subtrees: Whether any of them is less than the whole mesh.
+        restricted: The sorted scopes of the restricted grants of each member or ticket that has
+            never been a full reader.
         version: Increases with each change.
     """
 
@@ -33,10 +35,19 @@ class MemberScopes:
     by_holder: dict[NodeKey, tuple[WorknodeId, ...]] = field(factory=dict)
     subtrees: set[WorknodeId] = field(factory=set)
     has_subtrees: bool = False
+    restricted: dict[NodeKey, tuple[WorknodeId, ...]] = field(factory=dict)
     version: int = 0
+    _full_readers: set[NodeKey] = field(factory=set)
 
     def note(self, grant: Authority) -> None:
-        if grant.akind == SESSION or RECORDING & ~grant.perms:
+        if grant.akind == SESSION:
+            return
+        if grant.perms & READ:
+            self._note_full_reader(grant.audience)
+        elif grant.is_restricted and grant.audience not in self._full_readers:
+            scopes = {*self.restricted.get(grant.audience, ()), *grant.scopes}
+            self.restricted[grant.audience] = tuple(sorted(scopes))
+        if RECORDING & ~grant.perms:
             return
         known = self.by_holder.get(grant.audience, ())
         self.by_holder[grant.audience] = tuple(sorted({*known, *grant.scopes}))
@@ -47,4 +58,9 @@ class MemberScopes:
     def note_root(self, key: NodeKey) -> None:
         """Record a root key, which needs no grant."""
         self.by_holder[key] = tuple(sorted({*self.by_holder.get(key, ()), self.root}))
+        self._note_full_reader(key)
         self.version += 1
+
+    def _note_full_reader(self, key: NodeKey) -> None:
+        self._full_readers.add(key)
+        self.restricted.pop(key, None)

@@ -16,6 +16,7 @@ Nodes may disagree about this soft state. That can waste work, but never makes r
 - Asking first: `arbiters` routes a question to the node that decides who may claim a task or start
   below a rate. `askers` knows which nodes take part, `clearances` has an arbiter's decisions, and
   `arbiter_messages` the wire format.
+- `referrals` carries a restricted member's questions to a full reader.
 - `barriers` exchanges all entries with a majority of the hosts, before a `once` step.
 - `hiccups` decides for how long a node that has lost its hub expects it back.
 - Regions: `regions` decides which need help. `delegation` gives idle nodes of other regions, the

@@ -11,6 +11,7 @@ from crdt.classes import define, field
 from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.replica.transient import permanent_members
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.system.node_profile import record_id
 
@@ -60,5 +61,9 @@ def _with_field(replica: Replica, members: set[NodeKey], name: str) -> set[NodeK
 
 def publishers(node: Node, name: str) -> list[NodeKey]:
     """Return this node and the members with the field *name*, sorted. Cost: O(changes + result)."""
-    authors = node.services.get(_Publishers).of(node.replica, name)
-    return sorted({node.node_key, *filter(node.replica.entry_store.ledger.is_member, authors)})
+    replica = node.replica
+    authors = node.services.get(_Publishers).of(replica, name)
+    if replica.author in replica.store.scopes.restricted:
+        # Only the profiles of permanent members have copies.
+        authors = authors | _with_field(replica, {*permanent_members(replica.entry_store)}, name)
+    return sorted({node.node_key, *filter(replica.entry_store.ledger.is_member, authors)})

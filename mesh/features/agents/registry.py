@@ -38,6 +38,7 @@ from mesh.worknode.system.node_profile import (
     profile_id,
     record_id,
 )
+from mesh.worknode.system.profile_copies import with_copies
 
 _REGION: Final = "region"
 #: Marks an agent that takes its tasks with the SDK's `work()` or `serve`, and so is a worker.
@@ -133,7 +134,9 @@ def profile_updates(replica: Replica, values: Mapping[str, Json], *, node_name: 
 
 def profile_field(replica: Readable, author: NodeKey, name: str) -> Json:
     """Return a field that a node has set in its profile."""
-    return to_json(read_fields(replica, profile_id(replica.store, author)).register(NS_SELF, name))
+    store = replica.store
+    value = to_json(read_fields(replica, profile_id(store, author)).register(NS_SELF, name))
+    return with_copies(store, author, name, value) if store.scopes.restricted else value
 
 
 def _is_alive(process: str) -> bool:

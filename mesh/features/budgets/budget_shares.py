@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
+from mesh.replica.rights import may_read
 from mesh.replica.transient import forgotten, is_ephemeral, lasting_members
 from mesh.storage.replacing import replace_file
 from mesh.worknode.lifecycle.gates import lineage
@@ -115,6 +116,12 @@ class BudgetShares:
         which both sides would otherwise spend.
         """
         store = self.node.replica.store
+        is_restricted = store.author in store.scopes.restricted
+        if is_restricted and not may_read(
+            self.node.replica, store.author, subtree, self.node.now().wall_ms
+        ):
+            # The full reader that this node asks sets the shares aside.
+            return ()
         marks = forgotten(self.node.replica)
         above = lineage(store, subtree)
         holders = [

@@ -264,6 +264,18 @@ def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
     return [spending for spending in budgets if spending.budget.is_hard]
 
 
+def used_outside(node: Node, spending: Spending, items: Iterable[WorknodeId]) -> dict[str, int]:
+    """Return what is used or set aside of a hard budget, without the runs below *items*."""
+    unshared = evolve(spending.budget, has_shares=False)
+    now_ms = node.now().wall_ms
+    inside = [_ledger(node).spending(it, unshared, now_ms, may_lag=False).used for it in items]
+    outside = {}
+    for unit, used in spending.used.by_unit().items():
+        set_aside = sum(share.amounts.get(unit, 0) for share in spending.shares)
+        outside[unit] = max(0, used - sum(it.by_unit()[unit] for it in inside)) + set_aside
+    return outside
+
+
 def notable_spending(node: Node, *, may_lag: bool = False) -> list[Spending]:
     """
     Return the budgets that are nearly used up, or that miss the cost of some runs.

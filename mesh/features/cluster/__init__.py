@@ -11,6 +11,8 @@ members must have its writes and files.
 - `leave` waits until other members have this node's writes and files. It also has `mesh rename`.
 - `handover` makes a node that is about to vanish wait until a permanent member has its work.
 - `parting` decides whether `mesh down` gives back this machine's shares under `when_apart=share`.
+- `restricted_members` is the service that such members need, and `profile_copies` tells them of the
+  other machines' workers.
 - `recover` uses the recovery code to replace the founder, if its key is lost or stolen.
 - `upgrade` lists the members' versions, and how each is incompatible with this node's.
 """

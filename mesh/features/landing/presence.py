@@ -33,7 +33,7 @@ from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.syntax.text import Json, id_text
 from mesh.worknode.system.node_profile import has_left
 
-_FIELD: Final = "_landers"
+FIELD: Final = "_landers"
 _PUSH: Final = "push"
 _FORGE: Final = "forge"
 #: How often a node looks at its landers' processes.
@@ -126,7 +126,7 @@ async def publish(node: Node) -> None:
     """Write what has changed since the last call. Cost: O(this machine's landers)."""
     await node.settled()
     landers = node.services.get(_Landers)
-    before = _parse(profile_field(node.replica, node.node_key, _FIELD))
+    before = _parse(profile_field(node.replica, node.node_key, FIELD))
     # A lander outlives a restart of its node, or has died meanwhile.
     for queue, state in before.items():
         if process := read_process(state.process):
@@ -146,7 +146,7 @@ async def publish(node: Node) -> None:
         # A member that may only read has no profile.
         with suppress(Denied):
             if _parse(value) != before:
-                await node.submit(profile_writes(node.replica, _FIELD, value, node_name=node.name))
+                await node.submit(profile_writes(node.replica, FIELD, value, node_name=node.name))
     if gone:
         await forge_writer.end_dead_duties(node)
         landers.own = {queue: left for queue, some in landers.own.items() if (left := some - gone)}
@@ -162,8 +162,8 @@ def _published(context: Context) -> dict[NodeKey, dict[_Queue, _State]]:
         landers.read_at = replica.log_version
         landers.published = {
             author: states
-            for author in publishers(node, _FIELD)
-            if (states := _parse(profile_field(replica, author, _FIELD)))
+            for author in publishers(node, FIELD)
+            if (states := _parse(profile_field(replica, author, FIELD)))
         }
     return landers.published
 

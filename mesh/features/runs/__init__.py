@@ -38,5 +38,8 @@ would take a ready task, and `paused_workers` lists the workers that are paused 
 `home_regions` uses that list to leave a task to an idle worker of the task's region, and
 `absent_shares` leaves one to a machine that has just gone out of reach.
 
+`referred_tasks` decides for restricted members what they cannot see, and `renewals` stops their
+runs without such a decision.
+
 For metrics, `run_times` has the durations of runs and steps, and `swarm_labels` names their swarms.
 """

@@ -27,7 +27,7 @@ from mesh.storage.worker_registry import Stop, last_stop, registrations, resumes
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.system.node_profile import has_left, profile_id
 
-_PAUSED: Final = "_paused_workers"
+PAUSED: Final = "_paused_workers"
 _HELD_JOBS: Final = "_held_jobs"
 _SLOWED: Final = "_slowed_workers"
 _STOPPED: Final = "_stopped_worker"
@@ -79,12 +79,12 @@ def _own(node: Node, field: str) -> dict[str, str]:
     """Return the reasons that belong in one field of the profile, by worker."""
     home = node.home.path
     found: dict[WorkerId, str] = {}
-    if field == _PAUSED:
+    if field == PAUSED:
         found = {(it.process, None): it.pause_reason() for it in registrations(home)}
     for loop in loop_registrations(home):
         trouble = loop.trouble()
         by_field = {
-            _PAUSED: trouble.pause,
+            PAUSED: trouble.pause,
             _HELD_JOBS: trouble.held_jobs,
             _SLOWED: trouble.slowdown,
         }
@@ -100,7 +100,7 @@ async def publish(node: Node) -> None:
     """Tell the other nodes which of this machine's workers are in trouble, if that has changed."""
     await node.settled()
     await _publish_stop(node)
-    for field in (_PAUSED, _HELD_JOBS, _SLOWED):
+    for field in (PAUSED, _HELD_JOBS, _SLOWED):
         await _publish_reasons(node, field)
 
 
@@ -111,8 +111,8 @@ async def publish_resumptions(node: Node) -> None:
     Until they hear of it, their broken workers do not leave tasks to that worker, and fail them.
     """
     published = paused_count(node, node.node_key)
-    if published and len(_own(node, _PAUSED)) < published:
-        await _publish_reasons(node, _PAUSED)
+    if published and len(_own(node, PAUSED)) < published:
+        await _publish_reasons(node, PAUSED)
 
 
 async def _publish_reasons(node: Node, field: str) -> None:
@@ -134,13 +134,13 @@ def _ends(reasons: Mapping[str, object]) -> dict[str, int | None]:
 
 def paused_count(node: Node, author: NodeKey) -> int:
     """Count the workers that a machine has published as paused."""
-    reasons = profile_field(node.replica, author, _PAUSED)
+    reasons = profile_field(node.replica, author, PAUSED)
     return len(reasons) if isinstance(reasons, dict) else 0
 
 
 def pause_reasons(node: Node, author: NodeKey) -> dict[str, str]:
     """Return why a machine's workers have paused, by their names."""
-    return _reasons(node, author, _PAUSED)
+    return _reasons(node, author, PAUSED)
 
 
 def _reasons(node: Node, author: NodeKey, field: str) -> dict[str, str]:
@@ -176,7 +176,7 @@ def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
 
 def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
     """Yield the node id and name of each responsive machine with paused workers, and why."""
-    return _machines(context, _PAUSED)
+    return _machines(context, PAUSED)
 
 
 def machines_with_held_jobs(context: Context) -> Iterator[tuple[str, str, list[str]]]:

@@ -56,21 +56,22 @@ def rows_of(node: Node, workers: Sequence[OwnWorker]) -> Json:
     rows: list[Json] = []
     room = CHARACTERS_MAX
     for worker in sorted(lasting, key=lambda it: (not it.is_frozen, not it.status.steps)):
-        text = json.dumps(_row(worker))
-        room -= len(text)
+        row = row_of(worker)
+        room -= len(json.dumps(row))
         if room >= 0:
-            rows.append(json.loads(text))
+            rows.append(row)
     return rows or None
 
 
-def _row(worker: ListedWorker) -> dict[str, object]:
-    return {
+def row_of(worker: ListedWorker) -> Json:
+    row = {
         **worker.status._asdict(),
         "under": id_text(worker.subtree),
         "process": worker.process.text(),
         "number": worker.number,
         "is_frozen": worker.is_frozen,
     }
+    return json.loads(json.dumps(row))
 
 
 def _slow_steps(node: Node, worker: ListedWorker) -> tuple[RunningStep, ...]:

@@ -21,9 +21,10 @@ from mesh.operations.args import WorkerListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
+from mesh.swarm.regions import still_idle
 from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
 from mesh.worknode.syntax.text import id_text, iso
-from mesh.worknode.system.node_profile import has_left
+from mesh.worknode.system.node_profile import has_left, profile_id
 
 #: How long the workers of a machine that does not respond are listed. It may never come back.
 AWAY_S_MAX: Final = 3_600
@@ -181,7 +182,13 @@ class Machine:
         """Return how many more tasks another machine's worker takes now. `work()` counts as one."""
         if worker.is_frozen or self._pause_reason(worker):
             return 0
-        return max(0, (worker.status.jobs or 1) - len(self._claims_of(worker)))
+        free = max(0, (worker.status.jobs or 1) - len(self._claims_of(worker)))
+        node = self._node
+        if node.node_key not in node.replica.store.scopes.restricted:
+            return free
+        # The worker may be busy with tasks that this node cannot see.
+        beat = node.beats.last_beat(self._author)
+        return free if beat and still_idle(beat, node.tasks) else 0
 
     def _run(self, worker: ListedWorker, claimed_ms: int, task: WorknodeId) -> RunView:
         task_text = id_text(task)
@@ -198,6 +205,9 @@ class Machine:
         named = worker.status.session
         claims = self._claims.get(session_id(named) if named else worker.process, [])
         store = self._node.replica.store
+        if not store.exists(profile_id(store, self._author)) and len(self._workers) == 1:
+            # A restricted member lacks the records that tie a claim to a process.
+            claims = self._claims.get(None, [])
         return sorted(claim for claim in claims if is_within(store, claim[1], worker.subtree))
 
     @cached_property

@@ -79,6 +79,11 @@ class Links:
         evicted = self._tasks.store.worknodes.finished.linking_to(node, BLOCKS)
         return frozenset((*(row.needs if row else ()), *self._blockers.get(node, ()), *evicted))
 
+    def blockers(self) -> Mapping[WorknodeId, Collection[WorknodeId]]:
+        """Return the items that others name in `blocks`, each with those others."""
+        self._tasks.refresh()
+        return self._blockers
+
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the items that directly depend on the item *node*."""
         self._tasks.refresh()
@@ -123,7 +128,10 @@ class Links:
         if not row.needs and not blockers:
             return ()
         needs = row.needs.union(blockers or ()) - row.waived
-        missing = {other for other in row.late_needs if not self._tasks.store.exists(other)}
+        store = self._tasks.store
+        # A restricted member asks a full reader about the prerequisites that it lacks.
+        late = () if store.author in store.scopes.restricted else row.late_needs
+        missing = {other for other in late if not store.exists(other)}
         return tuple(
             sorted(other for other in needs if self._tasks.is_open_row(other) or other in missing)
         )

@@ -91,6 +91,8 @@ class WaitReason(Enum):
     ONCE = auto()
     #: Under `share_by=region`, one of its attached files is out of reach.
     FILE_AWAY = auto()
+    #: This node is a restricted member, and lacks a full reader's yes for the task.
+    REFERRAL = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

@@ -17,6 +17,7 @@ from crdt.memo import memoized
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
 from mesh.worknode.system.folders import folder_id, folders_named, scope_of_folder
+from mesh.worknode.system.profile_copies import copies, with_copies
 
 #: The agents folder.
 FOLDER: Final = "agents"
@@ -105,20 +106,29 @@ def agent_records(store: Store) -> dict[WorknodeId, NodeKey]:
     return {item: machine for item in items if (machine := machine_of(store, item))}
 
 
+def _published(store: Store, author: NodeKey, name: str) -> Json:
+    value = to_json(store.value(profile_id(store, author), NS_SELF, name))
+    return with_copies(store, author, name, value) if store.scopes.restricted else value
+
+
 def profile_name(store: Store, author: NodeKey) -> str:
     """Return the display name that a node has set for itself after joining; empty if none."""
-    name = store.value(profile_id(store, author), NS_SELF, NAME)
+    name: object = store.value(profile_id(store, author), NS_SELF, NAME)
+    if name is None and store.scopes.restricted:
+        name = with_copies(store, author, NAME, None)
     return name if isinstance(name, str) else ""
 
 
 def has_left(store: Store, author: NodeKey) -> bool:
     """Return whether a node has announced that it has permanently left the mesh."""
+    if store.scopes.restricted:
+        return _published(store, author, LEFT) is not None
     return store.value(profile_id(store, author), NS_SELF, LEFT) is not None
 
 
 def published_workers(store: Store, author: NodeKey) -> dict[str, WorknodeId]:
     """Return the subtree of each worker that a node has published, by process."""
-    stored = to_json(store.value(profile_id(store, author), NS_SELF, WORKERS))
+    stored = _published(store, author, WORKERS)
     pairs = stored.items() if isinstance(stored, dict) else ()
     return {process: under for process, text in pairs if (under := id_bytes(str(text)))}
 
@@ -137,7 +147,7 @@ class Post(NamedTuple):
 
 def published_posts(store: Store, author: NodeKey) -> list[Post]:
     """Return the posts of a node's published workers. A profile of 0.9.0 or earlier has none."""
-    stored = to_json(store.value(profile_id(store, author), NS_SELF, POSTS))
+    stored = _published(store, author, POSTS)
     if not isinstance(stored, list):
         return []
     # After a downgrade, a node replaces its workers and leaves their posts behind.
@@ -152,7 +162,7 @@ def published_posts(store: Store, author: NodeKey) -> list[Post]:
 
 
 def published_followers(store: Store, author: NodeKey) -> list[Json]:
-    stored = to_json(store.value(profile_id(store, author), NS_SELF, FOLLOWERS))
+    stored = _published(store, author, FOLLOWERS)
     return stored if isinstance(stored, list) else []
 
 
@@ -165,7 +175,8 @@ def ignores_majority(store: Store, author: NodeKey) -> bool:
 def workers_published_ms(store: Store, author: NodeKey) -> int:
     """Return when a node last published its workers or their posts; 0 if never."""
     profile = profile_id(store, author)
-    cells = (store.register(profile, NS_SELF, name) for name in (WORKERS, POSTS))
+    cells = [store.register(profile, NS_SELF, name) for name in (WORKERS, POSTS)]
+    cells += (cell for name in (WORKERS, POSTS) for cell in copies(store, author, name))
     return max(milliseconds(it.hlc) if it is not None else 0 for it in cells)
 
 

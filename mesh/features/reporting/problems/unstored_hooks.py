@@ -21,6 +21,7 @@ from mesh.features.reporting.problems.setup_needed import SETUP_NEEDED
 from mesh.features.reporting.waiting.waits import Found
 from mesh.node.node import Node
 from mesh.operations.context import Context
+from mesh.replica.rights import may_read
 from mesh.worknode.items import declared
 from mesh.worknode.lookup.names import title_of
 from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
@@ -75,9 +76,14 @@ def notes(node: Node) -> Iterator[Note]:
                         yield Note(machine, app, handler, milliseconds(hlc))
 
 
+def sees_triggers(node: Node, app: WorknodeId) -> bool:
+    return may_read(node.replica, node.node_key, app, node.now().wall_ms)
+
+
 def unstored_hooks(context: Context) -> Iterator[Found]:
     node = context.node
-    for note in list(notes(node)):
+    # A restricted member cannot tell whether a trigger above its subtree exists.
+    for note in [it for it in notes(node) if sees_triggers(node, it.app)]:
         is_due = node.now().wall_ms >= note.since_ms + _PATIENCE_MS
         if is_due and context.can_see(note.app) and not has_left(node.replica.store, note.machine):
             machine = context.labels()(note.machine) or note.machine.hex()[:8]

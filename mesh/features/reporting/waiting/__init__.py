@@ -4,6 +4,7 @@ Why tasks wait.
 - `waits` explains one task, and gives the next step.
 - `untaken` says why no running worker takes a ready task, and `projects` which tasks need a clone.
 - `takeovers` says when another machine may take over the task of a silent one.
+- `referral_waits` says when a restricted member lacks a full reader's yes.
 - `survey` finds which tasks hold up which.
 - `result_waits` tells a program why the tasks that it awaits have not ended.
 - `foreign_links` names the author of a `blocks` link who may not write what it blocks.

@@ -32,6 +32,7 @@ from mesh.features.policy.objections import objections_to
 from mesh.features.reporting.waiting import archived_work
 from mesh.features.reporting.waiting.foreign_links import with_foreign_link
 from mesh.features.reporting.waiting.late_writes import LATE, stub_wait
+from mesh.features.reporting.waiting.referral_waits import referral_wait
 from mesh.features.reporting.waiting.unknown_calls import is_undone
 from mesh.features.reporting.waiting.untaken import (
     UNTAKEN,
@@ -263,6 +264,8 @@ class Waits:
             return self._without_room(task, lack)
         lasting = next(iter(self.workers), None) or self._untaken(task)
         passing = lasting or self._held_back(task) or self._paced(task) or self._yielding(task)
+        if not passing and self._replica.entry_store.ledger.links.has_restricted:
+            passing = self._referred(task)
         if passing or lack is None:
             return passing
         why = f"it {lack.obstacle.why} {self._budget_name(lack.spending)}"
@@ -412,6 +415,10 @@ class Waits:
     @cached_property
     def _absent_shares(self) -> AbsentShares | None:
         return AbsentShares.of(self._context)
+
+    def _referred(self, task: WorknodeId) -> Found | None:
+        wait = referral_wait(self._context, task)
+        return None if wait is None else Found(wait, wait["message"])
 
     def _paced(self, task: WorknodeId) -> Found | None:
         if self._rates.obstacle(task) is None:

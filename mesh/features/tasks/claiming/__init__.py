@@ -14,6 +14,7 @@ From an offer to a claim:
 - `search` selects the tasks that a caller is to claim next, and `best_claims` claims them together.
 - `claims` writes, confirms, renews and releases a claim.
 - `arbitration` asks the task's arbiter before a claim is written.
+- `referrals` asks a full reader about what a restricted member cannot see.
 - `progress` records a holder's progress, and lists the agents that are at work.
 
 Particular rules:

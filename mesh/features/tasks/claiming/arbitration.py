@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import filterfalse
 from typing import Final
@@ -53,13 +53,17 @@ class Clearance:
 
 @asynccontextmanager
 async def cleared(
-    context: Context, tasks: Sequence[WorknodeId], may_begin: Callable[[WorknodeId], bool]
+    context: Context,
+    tasks: Sequence[WorknodeId],
+    may_begin: Callable[[WorknodeId], bool],
+    referred: Collection[WorknodeId] = (),
 ) -> AsyncIterator[Clearance]:
     """
     Ask the arbiter of each task that has a rate, or of all if an asker has no link to this node.
 
     A task that may not begin is left out without a question. The body of the `async with` writes
-    the claims. The clearance of any task that it does not claim is withdrawn.
+    the claims. The clearance of any task that it does not claim is withdrawn. For the *referred*
+    tasks, a full reader has asked already.
     """
     node = context.node
     if not (node.beats.links and node.arbiters.askers.live):
@@ -68,7 +72,7 @@ async def cleared(
     questions = _Questions(node, dict.fromkeys(tasks, frozenset()))
     asks_for_all = node.arbiters.has_unlinked_asker()
     rates = {task: _counted_rates(context, task) for task in tasks}
-    asked = [task for task in tasks if asks_for_all or rates[task]]
+    asked = [task for task in tasks if (asks_for_all or rates[task]) and task not in referred]
     for task in filterfalse(may_begin, asked):
         del questions.barred[task]
     try:

@@ -65,6 +65,7 @@ from mesh.features.tasks.claiming.ready import (
     offered,
     warn_if_unable_to_validate,
 )
+from mesh.features.tasks.claiming.referrals import refer
 from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.features.tasks.claiming.search import Search, Selection
 from mesh.node.first_sync import (
@@ -82,6 +83,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.swarm.referrals import Purpose, Verdict
 from mesh.worknode.items.view import WorknodeSummary
 from mesh.worknode.lifecycle.duplicates import SPLIT
 
@@ -257,12 +259,20 @@ async def _claim_selected(
                 await trio.sleep(chosen.pause_s)
                 await node.settled()
             tasks = await until_confirmed.enter_async_context(paced(node, chosen.tasks))
-            async with cleared(context, tasks, may_begin) as clearance:
+            referred: dict[WorknodeId, Verdict] = {}
+            if node.replica.entry_store.ledger.links.has_restricted:
+                referred = await refer(
+                    context, Purpose.CLAIM, tasks, reserves=task_filter.is_pythons
+                )
+                tasks = [it for it in tasks if referred.get(it, Verdict.YES).is_yes]
+            async with cleared(context, tasks, may_begin, referred) as clearance:
                 made = await _write_claims(context, clearance.tasks, options, task_filter)
         finally:
             promised.difference_update(chosen.tasks)
         if made and node.beats.links:
             await confirm(context, clearance.barred)
+        if referred:
+            made = await _confirmed_by_reader(context, made, task_filter)
         unstored = await _unstored(node, [it.task for it in made])
         made = [
             it
@@ -338,6 +348,21 @@ async def _unstored(node: Node, tasks: Sequence[WorknodeId]) -> set[WorknodeId]:
                 nursery.start_soon(wait, task)
         await node.settled()
     return unstored
+
+
+async def _confirmed_by_reader(
+    context: Context, made: Sequence[_Made], task_filter: TaskFilter
+) -> list[_Made]:
+    """Release the claims that `_has_yielded` would, by a full reader's view. Return the others."""
+    tasks = [it.task for it in made]
+    verdicts = await refer(context, Purpose.CONFIRM, tasks, reserves=task_filter.is_pythons)
+    confirmed = []
+    for it in made:
+        if verdicts.get(it.task, Verdict.YES).is_yes:
+            confirmed.append(it)
+        elif holds_attempt(context, it.task, it.attempt):
+            await end_claim(context, ReleaseTask(it.task))
+    return confirmed
 
 
 async def _has_yielded(context: Context, made: _Made, task_filter: TaskFilter) -> bool:

@@ -24,6 +24,7 @@ from crdt.classes import define, field
 from mesh.features.policy.rates import rate_text
 from mesh.features.policy.starts import Rate, Starts, rates_on
 from mesh.features.tasks.claiming.hard_budgets import is_free
+from mesh.features.tasks.claiming.referrals import Decisions
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.items.task_families import charged_items
@@ -65,8 +66,10 @@ class Turns:
 
 
 def next_room_s(node: Node) -> float:
-    """Return the time until a rate that was found full may have room; infinite if none was."""
-    return min(Starts.of(node).next_room_s(), node.services.get(Turns).next_s())
+    """Return the time until a limit that was found full may have room; infinite if none was."""
+    room_s = min(Starts.of(node).next_room_s(), node.services.get(Turns).next_s())
+    is_restricted = node.replica.entry_store.ledger.links.has_restricted
+    return min(room_s, node.services.get(Decisions).next_s()) if is_restricted else room_s
 
 
 @define(eq=False)

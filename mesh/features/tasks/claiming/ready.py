@@ -36,6 +36,7 @@ from mesh.features.tasks.claiming.eligibility import (
 from mesh.features.tasks.claiming.once_waits import once_obstacle
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.claiming.referrals import referral_obstacle
 from mesh.features.tasks.claiming.tenant_rests import waits_for_tenant_budget
 from mesh.features.tasks.goals.breakdown import is_settling
 from mesh.node.first_sync import missing_entries, why_claims_wait
@@ -227,6 +228,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
                     or once_obstacle(context, task_id)
                     or away.reserved(backlog, task_id)
                     or file_obstacle(context, task_id)
+                    or (backlog.store.scopes.restricted and referral_obstacle(context, task_id))
                 )
                 column = "later" if is_later else "ready"
             else:

@@ -34,6 +34,7 @@ from mesh.features.tasks.claiming.claims import (
     submit_claim,
 )
 from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.features.tasks.claiming.referrals import require_yes
 from mesh.features.tasks.claiming.stacking import layers_of
 from mesh.features.tasks.finishing import reconciler
 from mesh.features.tasks.finishing.review import (
@@ -341,7 +342,10 @@ def _may_settle_outcome(context: Context, task_id: WorknodeId) -> bool:
 async def _complete(
     context: Context, task_id: WorknodeId, text: str | None, offline: str | None, *more: Write
 ) -> None:
-    claim = None if _may_deliver(context, task_id) else prepare_claim(context, task_id, offline)
+    claim = None
+    if not _may_deliver(context, task_id):
+        await require_yes(context, task_id, is_done=True)
+        claim = prepare_claim(context, task_id, offline)
     finish = FinishTask(task_id, ok=True, account=await store_result(context, task_id, text))
     if claim is None:
         await submit_as_agent(context, task_id, [*more, finish])

@@ -1,0 +1,249 @@
+"""
+Writes the copies of profiles that restricted members read (`mesh.worknode.system.profile_copies`).
+
+Each node copies its own profile, at once, since the other side of a split relies on the shares that
+it knows. One full reader stands in for the members that are away, or may not write there.
+
+A field is copied only if `_FIELDS` has a rule for it. A worker is copied only if it may take tasks
+of the subtree, and without anything that it says of other tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_PLAIN, NS_SELF, OP_REGISTER, Op, Register
+from capability.permissions import CREATE, WRITE
+from crdt.classes import define, field, frozen
+from mesh.core.errors import MeshError
+from mesh.core.writes import SetRegister, Write
+from mesh.features.access.rights import has_permission
+from mesh.features.agents.registry import profile_field
+from mesh.features.budgets.budget_shares import is_near
+from mesh.features.landing import presence
+from mesh.features.runs import paused_workers, published_workers, takers
+from mesh.features.runs.groups import swarm_in
+from mesh.features.tasks.claiming.eligibility import REPOSITORY
+from mesh.node.node import Node
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.token_scope import is_within
+from mesh.replica.rights import may_read, reads_all, would_be_valid
+from mesh.replica.transient import permanent_members
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.lifecycle.gates import lineage
+from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text
+from mesh.worknode.system import node_profile
+from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
+from mesh.worknode.system.node_profile import own_scope, profile_id
+from mesh.worknode.system.profile_copies import BLOCKED, FOLDER, copy_name
+
+#: A copy also depends on the tree, so it is made again this often although the profile is the same.
+_STALE_MS: Final = 60_000
+#: The most items in one list of `BLOCKED`. With more, the list names the subtree itself.
+_BLOCKED_MAX: Final = 256
+
+
+@frozen
+class _Copy:
+    """Reduces the fields of one member's profile to what concerns *subtree*."""
+
+    node: Node
+    member: NodeKey
+    subtree: WorknodeId
+
+    def whole(self, name: str) -> Json:
+        return profile_field(self.node.replica, self.member, name)
+
+    def _rows(self, name: str) -> list[Json]:
+        rows = self.whole(name)
+        return rows if isinstance(rows, list) else []
+
+    def _has(self, item: WorknodeId | None) -> bool:
+        return item is not None and is_within(self.node.replica.store, item, self.subtree)
+
+    def _is_served_from(self, under: WorknodeId | None) -> bool:
+        """Whether a worker of the member that serves *under* may take tasks of the subtree."""
+        replica = self.node.replica
+        if under is None or not (self._has(under) or under in lineage(replica.store, self.subtree)):
+            return False
+        wall_ms = self.node.now().wall_ms
+        readable = replica.entry_store.readers.of(self.member, wall_ms)
+        reads_part = any(map(self._has, readable))
+        return reads_part or may_read(replica, self.member, self.subtree, wall_ms)
+
+    def _repository(self) -> object:
+        store = self.node.replica.store
+        links = (store.value(it, NS_PLAIN, REPOSITORY) for it in lineage(store, self.subtree))
+        return next(filter(None, links), None)
+
+    def shares(self, _: str) -> dict[str, Json] | None:
+        workers = node_profile.published_workers(self.node.replica.store, self.member).items()
+        return {name: id_text(it) for name, it in workers if self._is_served_from(it)} or None
+
+    def posts(self, _: str) -> Json:
+        posts = node_profile.published_posts(self.node.replica.store, self.member)
+        return [post.row() for post in posts if self._is_served_from(post.subtree)] or None
+
+    def followers(self, name: str) -> Json:
+        workers = self.shares(node_profile.WORKERS) or {}
+        return [it for it in self._rows(name) if isinstance(it, str) and it in workers] or None
+
+    def filters(self, name: str) -> Json:
+        """An empty list says that no worker serves the subtree, and None that nothing is known."""
+        if self.whole(name) is None:
+            return None
+        replica = self.node.replica
+        linked = self._repository()
+        kept: list[Json] = []
+        for row in self._rows(name):
+            if not isinstance(row, dict):
+                kept.append(None)
+                continue
+            with suppress(MeshError):
+                under = resolve(replica, str(row.get("under") or "/"))
+                is_foreign = linked and row.get("repository") not in (None, linked)
+                if self._is_served_from(under) and (self._has(under) or not is_foreign):
+                    kept.append({**row, "under": id_text(under)})
+        return kept
+
+    def workers(self, _: str) -> Json:
+        rows: list[Json] = []
+        for worker in published_workers.published_by(self.node, self.member):
+            if self._is_served_from(worker.subtree):
+                status = worker.status
+                steps = tuple(it for it in status.steps if self._has(id_bytes(it.task)))
+                groups = [it for it in status.paused_groups if self._is_served_from(swarm_in(it))]
+                status = status._replace(steps=steps, paused_groups=tuple(groups))
+                rows.append(published_workers.row_of(worker._replace(status=status)))
+        return rows or None
+
+    def pauses(self, name: str) -> Json:
+        """A reason may quote the error of any task, so it is left out."""
+        reasons = self.whole(name)
+        workers = published_workers.published_by(self.node, self.member)
+        names = {it: it for it in reasons} if isinstance(reasons, dict) else {}
+        serving = [(it.process, it.number) for it in workers if self._is_served_from(it.subtree)]
+        paused = filter(None, (paused_workers.reason_of(it, names) for it in serving))
+        return dict.fromkeys(paused, "a full reader sees why") or None
+
+    def landers(self, name: str) -> Json:
+        linked = self._repository()
+        kept: list[Json] = []
+        for row in self._rows(name):
+            match row:
+                case [repository, _, _, str(text), *_] if self._is_served_from(id_bytes(text)):
+                    if repository == linked or self._has(id_bytes(text)):
+                        kept.append(row)
+        return kept or None
+
+
+_FIELDS: Final[dict[str, Callable[[_Copy, str], Json]]] = {
+    node_profile.NAME: _Copy.whole,
+    node_profile.LEFT: _Copy.whole,
+    node_profile.WORKERS: _Copy.shares,
+    node_profile.POSTS: _Copy.posts,
+    node_profile.FOLLOWERS: _Copy.followers,
+    takers.FIELD: _Copy.filters,
+    takers.REVIEWERS: _Copy.filters,
+    published_workers.FIELD: _Copy.workers,
+    paused_workers.PAUSED: _Copy.pauses,
+    presence.FIELD: _Copy.landers,
+}
+
+
+@define(eq=False)
+class _Sources:
+    """For each subtree and member: the state of the profile when this node last copied it."""
+
+    seen: dict[tuple[WorknodeId, NodeKey], object] = field(factory=dict)
+
+
+async def update_copies(node: Node) -> None:
+    """Bring this node's part of the copies up to date. Cost: O(subtrees × members)."""
+    await refresh_backlog(node, TimeSlices(node, is_background=True))
+    await node.settled()
+    if node.replica.entry_store.is_behind:
+        return
+    slices = TimeSlices(node)
+    for subtree in [
+        it for it in _restricted_subtrees(node) if _copies_own(node, node.node_key, it)
+    ]:
+        is_stand_in = _stand_in(node, subtree) == node.node_key
+        for member in permanent_members(node.replica.entry_store):
+            if member == node.node_key or (is_stand_in and not _copies_own(node, member, subtree)):
+                await _update_copy(node, member, subtree)
+        if is_stand_in:
+            await _write(node, subtree, {BLOCKED: _blocked(node, subtree)})
+        await slices.next()
+
+
+def _restricted_subtrees(node: Node) -> list[WorknodeId]:
+    """Return the subtrees of the restricted grants that are in force, also those of tickets."""
+    ledger = node.replica.entry_store.ledger
+    store = node.replica.store
+    wall_ms = node.now().wall_ms
+    grants = (it for holder in store.scopes.restricted for it in ledger.grants_to(holder))
+    in_force = (it for leaf, it in grants if wall_ms < it.exp_ms and not ledger.cuts_of(leaf))
+    subtrees = {scope for it in in_force if it.is_restricted for scope in it.scopes}
+    return sorted(it for it in subtrees if it != store.root and store.is_in_tree(it))
+
+
+def _copies_own(node: Node, member: NodeKey, subtree: WorknodeId) -> bool:
+    if member != node.node_key and not is_near(node, member):
+        return False
+    at_ms = node.now().wall_ms
+    # A runner has these permissions too, but only for what its runs write.
+    write = Op(OP_REGISTER, 0, subtree, (), Register(NS_PLAIN, BLOCKED, None))
+    return would_be_valid(node.replica, member, write) and all(
+        has_permission(node.replica, member, subtree, it, at_ms=at_ms) for it in (CREATE, WRITE)
+    )
+
+
+def _stand_in(node: Node, subtree: WorknodeId) -> NodeKey | None:
+    members = permanent_members(node.replica.entry_store)
+    readers = (it for it in members if reads_all(node.replica, it, node.now().wall_ms))
+    return next((it for it in readers if _copies_own(node, it, subtree)), None)
+
+
+async def _update_copy(node: Node, member: NodeKey, subtree: WorknodeId) -> None:
+    store = node.replica.store
+    if is_created_in(store, own_scope(store, member), subtree):
+        return  # The subtree's readers have the profile itself.
+    cells = (store.register(profile_id(store, member), NS_SELF, name) for name in _FIELDS)
+    source = [cell and cell.hlc for cell in cells], node.now().mono_ms // _STALE_MS
+    seen = node.services.get(_Sources).seen
+    if seen.get((subtree, member)) != source:
+        copy = _Copy(node, member, subtree)
+        values = {copy_name(member, name): rule(copy, name) for name, rule in _FIELDS.items()}
+        await _write(node, subtree, values)
+        seen[subtree, member] = source
+
+
+def _blocked(node: Node, subtree: WorknodeId) -> Json:
+    store = node.replica.store
+
+    def concerned() -> Iterator[WorknodeId]:
+        for item, blockers in node.tasks.links.blockers().items():
+            if is_within(store, item, subtree) or is_within(store, subtree, item):
+                outside = (it for it in blockers if not is_within(store, it, subtree))
+                if any(map(node.tasks.is_open_row, outside)):
+                    yield item
+
+    items = sorted(concerned())
+    return [id_text(it) for it in (items if len(items) <= _BLOCKED_MAX else [subtree])] or None
+
+
+async def _write(node: Node, subtree: WorknodeId, values: dict[str, Json]) -> None:
+    store = node.replica.store
+    folder = folder_named(store, FOLDER, subtree)
+    writes: list[Write] = [
+        SetRegister(folder, NS_PLAIN, name, stored)
+        for name, value in values.items()
+        if (stored := from_json(value)) != store.value(folder, NS_PLAIN, name)
+    ]
+    if writes:
+        await node.submit([*folder_writes(store, FOLDER, subtree), *writes])
+        await node.settled()
