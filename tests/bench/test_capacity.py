@@ -60,7 +60,7 @@ def test_the_node_takes_the_progress_and_costs_of_machines_that_share_its_backlo
     trial = run_trial(aged, tmp_path, Plan(seconds=6, machines=[3], jobs=2))
     assert trial.replayed[0] >= 0.8 * trial.replayed[1]
     relayed, sent = trial.gossip
-    assert sent >= 30
+    assert sent >= 15
     assert relayed >= 0.9 * sent
 
 

@@ -11,8 +11,9 @@ The neighbours are busy too, so they send their entries in bursts.
 The recorded confirmations of a file usually arrive before the node would copy it. With Python
 agents, they are left out for the files that placement gives to the node, which must copy them.
 
-In the mode `design`, each machine also gossips the progress and the running costs of the tasks that
-it holds. A node does that once a second, however often its agents report.
+In the mode `design`, each machine also gossips the progress of the tasks that it holds. A node does
+that once a second, however often its agents report. The running costs of Python agents are entries,
+so the recording has them.
 """
 
 from __future__ import annotations
@@ -37,7 +38,6 @@ from mesh.core.limits import BEAT_MS, MESSAGE_BYTES_MAX
 from mesh.core.version import SOFTWARE
 from mesh.engine import hello
 from mesh.engine.wire import decode_message, encode_message
-from mesh.features.budgets.running_totals import LOG_MS
 from mesh.gossip.broadcast import batches
 from mesh.gossip.bursts import BURST_MS
 from mesh.gossip.limits import HAVE_INTERVAL_MS, VIEW_MAX
@@ -58,7 +58,6 @@ from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.storage import Home
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
-from mesh.swarm.meters import Totals
 from mesh.swarm.progress import DELTA_MS, FULL_MS, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
@@ -68,10 +67,7 @@ from tests.bench.capacity.history import AgedHome, signer_of
 from tests.bench.capacity.replay import Author, Log, Player, Script
 from tests.bench.capacity.workload import (
     AGENTS,
-    CALL_MICROS,
-    CALL_TOKENS,
     DESIGN,
-    MODEL_CALLS,
     PYTHON_MODES,
     TASK_S,
 )
@@ -124,18 +120,13 @@ class _Link:
             self.flush()
 
 
-def _gossip_of(player: Player, author: bytes, *, is_full: bool) -> tuple[Report, Totals]:
-    """Return a machine's progress and running costs, which include runs that have just ended."""
+def _progress_of(player: Player, author: bytes, *, is_full: bool) -> Report:
     now_ms = wall_ms()
-    percents = {
-        task: min(99, int((now_ms - began_ms) / TASK_S / 10))
+    items = tuple(
+        (task, now_ms << COUNTER_BITS, min(99, int((now_ms - began_ms) / TASK_S / 10)))
         for task, began_ms in player.running.items()
-    }
-    progress = tuple((task, now_ms << COUNTER_BITS, it) for task, it in percents.items())
-    calls = {task: MODEL_CALLS for task, ended_ms in player.ended if now_ms - ended_ms < LOG_MS}
-    calls |= {task: percent * MODEL_CALLS // 100 for task, percent in percents.items()}
-    runs = tuple((task, 1, n * CALL_TOKENS, n * CALL_MICROS) for task, n in calls.items() if n)
-    return Report(author, now_ms, is_full, progress), Totals(author, now_ms, runs)
+    )
+    return Report(author, now_ms, is_full, items)
 
 
 class Peers:
@@ -149,7 +140,7 @@ class Peers:
         most: The most machines that can be played.
         served: The hashes of the files that the node has asked for.
         uncopied_s: When each file that the node has yet to copy was attached, by hash.
-        gossip_sent: The messages with progress or running costs so far.
+        gossip_sent: The progress reports so far.
         gossip_relayed: Those of them that the node has accepted and passed on.
     """
 
@@ -265,10 +256,9 @@ class Peers:
         for turn in count():
             await trio.sleep_until(began_s + turn * DELTA_MS / 1000)
             is_full = turn % (FULL_MS // DELTA_MS) == 0
-            for message in _gossip_of(self._players[number], signer.public, is_full=is_full):
-                signature = signer.sign(message.signed_bytes(self._log.mesh_id))
-                link.send(evolve(message, signature=signature))
-                self.gossip_sent += 1
+            report = _progress_of(self._players[number], signer.public, is_full=is_full)
+            link.send(evolve(report, signature=signer.sign(report.signed_bytes(self._log.mesh_id))))
+            self.gossip_sent += 1
 
     def _write(self, player: Player, due_s: float) -> None:
         entry = player.write(wall_ms())
@@ -326,7 +316,7 @@ class Peers:
             self.uncopied_s.pop(digest, None)
         return encode_pack(files) if is_pack else files[0]
 
-    def _observe(self, message: Push | Report | Totals) -> None:
+    def _observe(self, message: Push | Report) -> None:
         if isinstance(message, Push):
             due = filter(None, (self.due_s.pop(entry, None) for entry in message.entries))
             self.lags_s += [trio.current_time() - due_s for due_s in due]
@@ -335,7 +325,7 @@ class Peers:
 
     def _handle(self, link: _Link, message: Any) -> None:
         match message:
-            case Push() | Report() | Totals() if link.key == self._observer.public:
+            case Push() | Report() if link.key == self._observer.public:
                 self._observe(message)
             case Beat():
                 link.accepted.set()

@@ -43,8 +43,6 @@ _BODY_START: Final = b"\x97"
 _SHORT: Final = 8
 #: The end of a file is replaced by this many random bytes, which gives it a new hash.
 _SALT_BYTES: Final = 8
-#: Twice the tasks that a machine ends in a minute.
-_ENDED_MAX: Final = 200
 
 
 @frozen
@@ -229,7 +227,6 @@ class Player:
 
     Attributes:
         running: When each task that the machine holds was claimed, in wall ms.
-        ended: Its last tasks, and when each ended.
     """
 
     def __init__(self, script: Script, log: Log, authors: Sequence[Author]) -> None:
@@ -241,7 +238,6 @@ class Player:
         self._salts: dict[bytes, bytes] = {}
         self._origin = authors[0]
         self.running: dict[bytes, int] = {}
-        self.ended: deque[tuple[bytes, int]] = deque(maxlen=_ENDED_MAX)
         #: The recorded ids of the files that are left to the node under test.
         self._left: set[bytes] = set()
         self._recent: deque[bytes] = deque(maxlen=HEADS_MAX)
@@ -287,8 +283,8 @@ class Player:
         for item, begins in template.runs:
             if begins:
                 self.running[new[item]] = wall_ms
-            elif self.running.pop(new[item], None):
-                self.ended.append((new[item], wall_ms))
+            else:
+                self.running.pop(new[item], None)
         refs, nheads = [new[ref] for ref in template.refs], template.nheads
         # A confirmation that was left out is only ever a head, so any other entry can replace it.
         unnamed = (entry for entry in self._recent if entry not in refs)

@@ -68,7 +68,7 @@ def tables(results: Results) -> str:
     top = (
         *("", "Agents served", "Overloaded at", "Finished tasks before", "Entries per task"),
         *("Replayed tasks completed", "Local tasks completed", "Files copied"),
-        "Progress and costs relayed",
+        "Progress reports relayed",
     )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),

@@ -101,7 +101,7 @@ class Trial:
         replayed: The other machines' tasks that it saw completed, and those due by their entries.
         local: Its own workers' completed tasks, and those that they were given meanwhile.
         copies: The other machines' files that it has fetched.
-        gossip: Their messages with progress or running costs that it relayed, and those sent.
+        gossip: Their progress reports that it relayed, and those sent.
     """
 
     steps: list[Result]
