@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 import tempfile
 from collections.abc import Iterator
 
@@ -11,6 +12,9 @@ from hypothesis import HealthCheck, Phase, settings
 from crdt import classes
 
 classes.checks_every_write = True
+# A lazy name that is first used while a test has replaced it would keep the replacement for ever.
+# The processes that tests start still import lazily.
+sys.set_lazy_imports_filter(lambda _importer, name, _names: not name.startswith("mesh."))
 
 # A failed assertion in a shared helper shows its values, as one in a test does.
 pytest.register_assert_rewrite("tests.agents", "tests.cli", "tests.mesh", "tests.worst")

@@ -26,17 +26,17 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.core.relays import WEB
-from mesh.features.events.watch import EventStream
 from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.node import node as plain
 from mesh.observe.loading import collector_paused
-from mesh.operations.args import WatchArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
 from mesh.storage.mounts import shared_mount_warning
 from mesh.transport.routes import TCP_ONLY, Routes
+lazy from mesh.features.events.watch import EventStream
+lazy from mesh.operations.args import WatchArgs
 
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
@@ -250,7 +250,7 @@ async def _start_services(
             housekeeping=housekeeping,
             programs=programs,
             alerts=alerts,
-            eager_index=False,
+            is_embedded=True,
         )
     for name, run in found.items():
         group.start_soon(run_with_restart, node, name, run)

@@ -31,13 +31,11 @@ from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB, read_relays
-from mesh.features.cluster.handover import hand_over
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CONTACT_S_MAX, catch_up, receive_log
 from mesh.node.node import LISTEN, open_node
 from mesh.node.setup import OtherTicket, init_mesh, mesh_in, prepare_join
-from mesh.node.ticket_exchange import ticket_for
 from mesh.observe.limits import raise_open_files_limit
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
@@ -45,6 +43,8 @@ from mesh.storage.home import Home, default_home
 from mesh.storage.replacing import replace_file
 from mesh.transport.routes import Routes
 from mesh.worknode.syntax.text import iso
+lazy from mesh.features.cluster.handover import hand_over
+lazy from mesh.node.ticket_exchange import ticket_for
 
 _POLL_S: Final = 0.05
 _SLOW_POLL_S: Final = 1.0

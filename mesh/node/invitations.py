@@ -32,11 +32,11 @@ from mesh.core.inputs import Address
 from mesh.core.limits import ADDRESSES_MAX
 from mesh.engine.hello import is_member
 from mesh.node.handshake import Authenticated
-from mesh.node.pairing import CHANNEL_ERRORS, PairingChannel
 from mesh.replica.authority.reusable import WITHHELD, Reusable, Terms
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.grants import may_issue, scopes_under
 from mesh.transport.tcp import is_loopback
+lazy from mesh.node.pairing import CHANNEL_ERRORS, PairingChannel
 
 if TYPE_CHECKING:
     from mesh.node.node import Node

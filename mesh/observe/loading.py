@@ -1,10 +1,12 @@
-"""Loading a node's modules in a user's program, without the garbage collector's scans."""
+"""Loading a node's modules: without the garbage collector's scans, and before an upgrade."""
 
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from importlib import import_module
 
 
 @contextmanager
@@ -30,3 +32,14 @@ def collector_paused() -> Iterator[None]:
             gc.freeze()
             gc.unfreeze()
         gc.enable()
+
+
+def load_lazy_modules() -> None:
+    """Load the modules of `mesh` that a `lazy import` has put off, and those that they put off."""
+    tried: set[str] = set()
+    while names := {it for it in sys.lazy_modules.copy() if it.startswith("mesh.")} - tried:
+        tried |= names
+        for name in sorted(names):
+            # The names that are imported from a module are listed too.
+            with suppress(ModuleNotFoundError):
+                import_module(name)

@@ -18,7 +18,6 @@ from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import Create, Move, SetRegister, Write
 from mesh.operations.spec import Operation
 from mesh.operations.tokens import Token
-from mesh.worknode.decisions.follow_ups import proposing_writes
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.goals import is_goal
@@ -27,6 +26,7 @@ from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.state.store import STATUS, Store
 from mesh.worknode.syntax.text import id_text
 from mesh.worknode.system.folders import folder_named
+lazy from mesh.worknode.decisions.follow_ups import proposing_writes
 
 if TYPE_CHECKING:
     from mesh.operations.context import Context

@@ -47,7 +47,7 @@ class Host:
                 open_node(self.home, routes=_routes_of(self), **options) as node,
                 trio.open_nursery() as self._nursery,
             ):
-                found = services(node, self.settings.copy, programs=False, eager_index=False)
+                found = services(node, self.settings.copy, programs=False, is_embedded=True)
                 for name, run in found.items():
                     self._nursery.start_soon(run_with_restart, node, name, run)
                 await trio.sleep(0.01)

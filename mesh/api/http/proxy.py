@@ -20,7 +20,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.api.http.header_inserter import HeaderInserter
-from mesh.api.http.open_call import OpenCall
+lazy from mesh.api.http.open_call import OpenCall
 
 #: The relay's header is a request's first, so a client cannot name another's connection.
 _HEADER: Final = b"mesh-connection"

@@ -8,12 +8,12 @@ from typing import TypedDict
 
 import trio
 
-from mesh.features.agents.attempts import Attempt
 from mesh.node.node import Node
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import FILES, TAKEN_OVER, SessionRecord
 from mesh.worknode.lookup.names import is_archived
 from mesh.worknode.syntax.text import id_bytes
+lazy from mesh.features.agents.attempts import Attempt
 
 
 class SessionView(TypedDict):

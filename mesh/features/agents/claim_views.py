@@ -14,17 +14,14 @@ from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.agents.registry import agent_name, agent_of, agent_record_id, session_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.swarm import offers
 from mesh.worknode.backlog.endings import FailureCause, Left, Rest
 from mesh.worknode.backlog.locks import LOCK
 from mesh.worknode.items.view import Views, WorknodeSummary
-from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.delivery import ATTESTED
 from mesh.worknode.lifecycle.duplicates import distinct_alternates
 from mesh.worknode.lifecycle.gates import check_id
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.lifecycle.obstacles import Obstacle
-from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.lookup.names import short_id, title_of
 from mesh.worknode.lookup.reading import read_fields, register
 from mesh.worknode.resumption.parts import current_part, part_of
@@ -34,6 +31,9 @@ from mesh.worknode.swarms.inputs import has_input
 from mesh.worknode.swarms.tenants import swarm_of
 from mesh.worknode.syntax.redaction import redacted
 from mesh.worknode.syntax.text import id_text, iso, node_of
+lazy from mesh.swarm import offers
+lazy from mesh.worknode.lifecycle.deliveries import Delivery
+lazy from mesh.worknode.lifecycle.writer import HistoryWriter
 
 #: Heartbeats that a holder's node may miss before its task is offered to others.
 LEASE_BEATS: Final = 3

@@ -37,8 +37,6 @@ from mesh.core.answers import YES, answer_command, word_in
 from mesh.core.step_keys import OnceQuestion
 from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import Append, SetRegister
-from mesh.features.agents.approvers import approvers_of
-from mesh.features.agents.places import approval_counts
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -49,6 +47,8 @@ from mesh.worknode.lookup.names import short_id
 from mesh.worknode.lookup.reading import log, register
 from mesh.worknode.syntax.bookkeeping import APPROVALS
 from mesh.worknode.syntax.text import Json, from_json, iso, to_json
+lazy from mesh.features.agents.approvers import approvers_of
+lazy from mesh.features.agents.places import approval_counts
 
 COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}

@@ -23,7 +23,6 @@ from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.access.rights import grant_end_ms, has_lost_permission
 from mesh.features.agents.registry import agent_writes
 from mesh.features.automation.ownership import was_set_with
-from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
@@ -32,10 +31,11 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.text import id_text
+lazy from mesh.features.automation.triggers import all_triggers
+lazy from mesh.worknode.lifecycle.writer import HistoryWriter
 
 _INTERVAL_S: Final = 1.0
 #: A node releases its own claims this long before its grant expires, while it still may.

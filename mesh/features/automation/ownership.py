@@ -21,11 +21,9 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.writes import AddToSet, Create, Move, SetRegister, Write
-from mesh.features.policy.trigger_suspension import TOKEN_EXPIRY, has_lost_grant, why_suspended
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token
-from mesh.triggers.due import Hold, hold_of
 from mesh.triggers.trigger import (
     APPROVED,
     CHANGED_AT,
@@ -44,6 +42,8 @@ from mesh.triggers.trigger import (
 )
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lookup.reading import Readable, read_fields
+lazy from mesh.features.policy.trigger_suspension import TOKEN_EXPIRY, has_lost_grant, why_suspended
+lazy from mesh.triggers.due import Hold, hold_of
 
 #: The token with which a trigger was last changed.
 _TOKEN: Final = "_token"  # noqa: S105 - a field name

@@ -12,10 +12,10 @@ import trio
 from capability.keys import SeedSigner
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
-from mesh.node.backup import back_up
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.storage import Home
+lazy from mesh.node.backup import back_up
 
 PERIOD_S: Final = 3_600.0
 RETENTION_S: Final = 7 * 86_400.0

@@ -16,7 +16,6 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.core.writes import Write
-from mesh.features.files.attach import NewFile, record_writes
 from mesh.features.files.packs import ENTRY_FILES_MAX, in_packs
 from mesh.features.files.retention import is_present
 from mesh.features.files.storage import FileStorage
@@ -28,6 +27,7 @@ from mesh.storage.blobs import BlobStore
 from mesh.worknode.outputs.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.syntax.text import id_bytes, id_text
+lazy from mesh.features.files.attach import NewFile, record_writes
 
 #: How often the tasks that have changed are looked at.
 POLL_S: Final = 1.0

@@ -16,9 +16,6 @@ from capability.ops import NS_COMMENT, NS_PLAIN
 from crdt.cells import SET
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, RemoveFromSet, Write
-from mesh.features.landing.receipts import Receipt, receipt_of, receipts_of
-from mesh.features.landing.records import landing_of
-from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.role import FOLDER
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -28,6 +25,9 @@ from mesh.worknode.lookup.reading import log, members
 from mesh.worknode.syntax.bookkeeping import RESPONSES
 from mesh.worknode.syntax.text import to_json
 from mesh.worknode.system.folders import folder_named, folder_writes
+lazy from mesh.features.landing.receipts import Receipt, receipt_of, receipts_of
+lazy from mesh.features.landing.records import landing_of
+lazy from mesh.features.landing.revert_records import original_of
 
 #: The code of the flag and the incident.
 CODE: Final = "old_check_failed"

@@ -21,17 +21,17 @@ from mesh.core.sessions import Process, of_process, process_in, read_process
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
-from mesh.features.landing import forge_writer
-from mesh.features.landing.records import Target, is_same_repository
-from mesh.features.landing.role import VIA_MESH, Role
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.observe.processes import is_running
-from mesh.operations.args import LandingQueueArgs
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.syntax.text import Json, id_text
 from mesh.worknode.system.node_profile import has_left
+lazy from mesh.features.landing import forge_writer
+lazy from mesh.features.landing.records import Target, is_same_repository
+lazy from mesh.features.landing.role import VIA_MESH, Role
+lazy from mesh.operations.args import LandingQueueArgs
 
 FIELD: Final = "_landers"
 _PUSH: Final = "push"

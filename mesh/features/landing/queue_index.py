@@ -16,14 +16,14 @@ from typing import NamedTuple
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.landing.pull_requests import is_proposed, record_of
-from mesh.features.landing.records import WAITING, mapping_at, target_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.decisions.stops import LANDING
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import ancestors_of
 from mesh.worknode.state.change_feed import ChangeFeed
+lazy from mesh.features.landing.pull_requests import is_proposed, record_of
+lazy from mesh.features.landing.records import WAITING, mapping_at, target_of
 
 #: A delivery's priority, its timestamp and its task.
 Rank = tuple[int, int, WorknodeId]

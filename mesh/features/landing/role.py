@@ -25,16 +25,6 @@ from mesh.features.agents.claim_views import WorkView, work_view, writer_for
 from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.landing.old_bundles import delete_orphans, delete_superseded
-from mesh.features.landing.records import (
-    COMMITS,
-    commit_in,
-    describe,
-    landing_of,
-    require_commit,
-    target_of,
-    text_in,
-)
-from mesh.features.landing.succession import Succession, term_of
 from mesh.operations.args import (
     LanderAdvanceArgs,
     LanderAppointArgs,
@@ -51,6 +41,16 @@ from mesh.worknode.lookup.names import WorknodeRef, reference, short_id
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import Json, from_json, id_text
 from mesh.worknode.system.folders import folder_named, folder_writes
+lazy from mesh.features.landing.records import (
+    COMMITS,
+    commit_in,
+    describe,
+    landing_of,
+    require_commit,
+    target_of,
+    text_in,
+)
+lazy from mesh.features.landing.succession import Succession, term_of
 
 VIA_MESH: Final = "mesh"
 #: The folder below the root that holds the roles and the bundles of target branches.

@@ -22,9 +22,6 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, NotFound
 from mesh.core.workers import Circumstance
 from mesh.core.writes import SetRegister, Write
-from mesh.features.landing import repair
-from mesh.features.landing.receipts import Receipt, receipt_of
-from mesh.features.landing.records import commit_in, mapping_at, require_commit, text_in
 from mesh.features.landing.role import FOLDER
 from mesh.operations.args import LandingTargetArgs, LandingTargetRecordArgs
 from mesh.operations.context import Context
@@ -34,6 +31,9 @@ from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import from_json, iso
 from mesh.worknode.system.folders import folder_named, folder_writes
+lazy from mesh.features.landing import repair
+lazy from mesh.features.landing.receipts import Receipt, receipt_of
+lazy from mesh.features.landing.records import commit_in, mapping_at, require_commit, text_in
 
 _PREFIX: Final = "_check:"
 #: A paused lander checks again at least every 30 minutes, so an older finding is of one that quit.

@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.landing import role
-from mesh.features.landing.records import mapping_at
 from mesh.operations.args import LanderUnpublishedArgs
 from mesh.operations.context import Context
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import from_json
 from mesh.worknode.system.folders import folder_named
+lazy from mesh.features.landing.records import mapping_at
 
 _PREFIX: Final = "_unpublished:"
 

@@ -19,12 +19,8 @@ from mesh.core.waits import Wait, began_before
 from mesh.core.workers import TARGET_FAILING
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
-from mesh.features.landing.delivered import delivered_change
-from mesh.features.landing.forge_writer import writing_nodes
 from mesh.features.landing.presence import Presence, presences, publishes
-from mesh.features.landing.pull_requests import describe, is_proposed, record_of
 from mesh.features.landing.queue_index import QueueIndex
-from mesh.features.landing.records import WAITING, Target, mapping_at, target_of, text_in
 from mesh.features.landing.role import has_lander
 from mesh.features.landing.target_state import target_state
 from mesh.features.memory.handlers import caller_name
@@ -35,6 +31,10 @@ from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.syntax.text import from_json, iso
+lazy from mesh.features.landing.delivered import delivered_change
+lazy from mesh.features.landing.forge_writer import writing_nodes
+lazy from mesh.features.landing.pull_requests import describe, is_proposed, record_of
+lazy from mesh.features.landing.records import WAITING, Target, mapping_at, target_of, text_in
 
 PULL_REQUEST: Final = "pull_request"
 #: A wait that should end by itself, such as an outage, needs a person after this long. A guess.

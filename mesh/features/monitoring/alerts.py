@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from crdt.classes import define, field, frozen
-from mesh.core.excerpts import without_details
+lazy from mesh.core.excerpts import without_details
 
 if TYPE_CHECKING:
     from mesh.features.monitoring.checks import Check

@@ -17,16 +17,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
-from mesh.features.monitoring import open_questions
 from mesh.features.monitoring.alerts import Alert, Alerts, Problem, Subject
-from mesh.features.monitoring.channels import (
-    deliver,
-    forget_others,
-    note_outcome,
-    payload_of,
-    undelivered,
-)
-from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.notifier import Notifier, has_notices
 from mesh.features.monitoring.peer_down import (
     alert_writes,
@@ -37,14 +28,23 @@ from mesh.features.monitoring.peer_down import (
     resolve_writes,
     stale_alert_writes,
 )
-from mesh.features.monitoring.senders import is_sender, publish_channels
-from mesh.features.reporting.problems import allowances, setup_needed
-from mesh.features.reporting.problems.mesh_problems import MESH_PROBLEMS
 from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.node.stalls import Stalls
 from mesh.worknode.system.node_profile import is_restricted
+lazy from mesh.features.monitoring import open_questions
+lazy from mesh.features.monitoring.channels import (
+    deliver,
+    forget_others,
+    note_outcome,
+    payload_of,
+    undelivered,
+)
+lazy from mesh.features.monitoring.checks import CHECKS, Check
+lazy from mesh.features.monitoring.senders import is_sender, publish_channels
+lazy from mesh.features.reporting.problems import allowances, setup_needed
+lazy from mesh.features.reporting.problems.mesh_problems import MESH_PROBLEMS
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
 ATTEMPTS_MAX: Final = 4
@@ -56,8 +56,6 @@ PUBLISH_S: Final = 5.0
 #: A timeout that fires this much too late shows a stall of this process. A guess.
 _LATE_S: Final = 1.0
 _PEERS: Final = "peers"
-_SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
-_TOPICS: Final = frozenset([open_questions.TOPIC, *(kind.topic for kind in MESH_PROBLEMS)])
 
 #: Has the open alerts, so that the node can still end them after a restart.
 OPEN_ALERTS_FILE: Final = "open-alerts.json"
@@ -80,13 +78,15 @@ class Monitor:
     _in_flight: int = 0
     _nursery: trio.Nursery | None = None
 
-    async def run(self) -> None:
-        """Run each health check at its own interval, until cancelled."""
+    async def run(self, after_s: float = 0.0) -> None:
+        """Run each health check at its own interval, from *after_s* on, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            nursery.start_soon(Notifier(self.node, self.settings).run)
+            if after_s:
+                await trio.sleep(after_s)
             for check in CHECKS:
                 nursery.start_soon(self._repeat, check)
-            nursery.start_soon(Notifier(self.node, self.settings).run)
             await poll(self.node, "profile", self._publish, PUBLISH_S, starts_now=True)
 
     async def _publish(self) -> None:
@@ -98,7 +98,8 @@ class Monitor:
             await setup_needed.publish(self.node)
             await takers.publish(self.node)
             await allowances.publish(self.node)
-            topics = (*settings.get("notify", ()), *_TOPICS)
+            own = {open_questions.TOPIC, *(kind.topic for kind in MESH_PROBLEMS)}
+            topics = (*settings.get("notify", ()), *own)
             await publish_channels(self.node, settings.get("alerts", ()), topics)
 
     async def _repeat(self, check: Check) -> None:
@@ -173,8 +174,9 @@ class Monitor:
         settings = self.settings()
         nursery = self._nursery
         assert nursery is not None, "it runs"
+        is_shared = any(check.is_shared for check in CHECKS if check.name == alert.check)
         for channel in settings.get("alerts", ()):
-            if alert.check in _SHARED and not is_sender(node, channel, problem.topic):
+            if is_shared and not is_sender(node, channel, problem.topic):
                 continue
             if problem.has_notice and has_notices(node, settings, channel):
                 continue
@@ -245,16 +247,19 @@ async def _probe(node: Node, check: Check, backup_folder: str) -> list[Problem] 
 
 
 async def run_monitor(
-    node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
+    node: Node,
+    settings: Callable[[], Mapping[str, Any]],
+    backup_folder: str = "",
+    after_s: float = 0.0,
 ) -> None:
-    """Run the health checks of *node* and send their alerts, until the node stops."""
+    """Send the alerts of *node*, and run its health checks from *after_s* on, until it stops."""
     alerts = Alerts(read_open_alerts(node.home.path))
     monitor = node.services.add(Monitor(node, settings, backup_folder, alerts))
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(node.services.get(Stalls).watch)
             nursery.start_soon(prune_peers, node)
-            await monitor.run()
+            await monitor.run(after_s)
     finally:
         node.services.remove(Monitor)
         await announce_stop(node)

@@ -28,20 +28,20 @@ from mesh.core.errors import MeshError
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.index.service import index_of
-from mesh.features.monitoring import notices
-from mesh.features.monitoring.channels import (
+from mesh.node.node import Node
+from mesh.node.polling import poll
+from mesh.operations.context import Context
+lazy from mesh.features.monitoring import notices
+lazy from mesh.features.monitoring.channels import (
     deliver,
     is_remote,
     note_outcome,
     payload_of,
     undelivered,
 )
-from mesh.features.monitoring.notices import KEY_CHARACTERS, Activity, Need, Notice
-from mesh.features.monitoring.senders import channel_digest, sender_rank
-from mesh.features.reporting.waiting.survey import Survey
-from mesh.node.node import Node
-from mesh.node.polling import poll
-from mesh.operations.context import Context
+lazy from mesh.features.monitoring.notices import KEY_CHARACTERS, Activity, Need, Notice
+lazy from mesh.features.monitoring.senders import channel_digest, sender_rank
+lazy from mesh.features.reporting.waiting.survey import Survey
 
 NEEDS_PERSON: Final = "needs-person"
 FINISHED: Final = "finished"

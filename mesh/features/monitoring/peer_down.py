@@ -23,7 +23,6 @@ from mesh.core.status_texts import DOWNLOAD_ENDED, NODE_STOPS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.monitoring.alerts import Problem
-from mesh.features.monitoring.senders import has_any_channel
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -36,6 +35,7 @@ from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.system.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.system.node_profile import is_restricted
+lazy from mesh.features.monitoring.senders import has_any_channel
 
 #: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0

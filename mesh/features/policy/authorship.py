@@ -22,7 +22,6 @@ from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, Append, Create, SetRegister, Write
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery
-from mesh.features.memory.handlers import tasks_claimed_by
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.triggers.trigger import KIND as TRIGGER
@@ -36,6 +35,7 @@ from mesh.worknode.lookup.reading import log, read_fields
 from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import node_of, node_value, to_json
 from mesh.worknode.syntax.text_versions import VERSION_CELLS
+lazy from mesh.features.memory.handlers import tasks_claimed_by
 
 #: The set of digests of untrusted text that a person has read and accepted.
 VOUCHED: Final = "vouched"

@@ -18,7 +18,6 @@ from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.authority import AGENT_PROGRAMS, is_person, is_restricted_to_fields
 from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.agents.registry import agent_of, session_name
-from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.operations.context import Context
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.stage import Stage
@@ -27,6 +26,7 @@ from mesh.worknode.outputs import files
 from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import Json, from_json, to_json
 from mesh.worknode.syntax.text_versions import MARKS
+lazy from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 
 COMMENTS: Final = "comments"
 #: In the mark of a comment that gives the reason for a rejection.

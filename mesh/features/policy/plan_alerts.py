@@ -11,7 +11,6 @@ from crdt.classes import define, field
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
-from mesh.features.policy.plans import ABOUT, CAUSE, plan_at
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.stage import Stage
@@ -20,6 +19,7 @@ from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.text import id_bytes, to_json
 from mesh.worknode.system.folders import ALERTS, items_in
+lazy from mesh.features.policy.plans import ABOUT, CAUSE, plan_at
 
 #: In these stages a task has no change that breaks its plan.
 _PAST: frozenset[Stage] = frozenset({Stage.REVIEW, Stage.LANDING, Stage.DONE, Stage.CANCELLED})

@@ -17,7 +17,6 @@ from capability.permissions import APPROVE, OWN, WRITE
 from mesh.core.errors import Denied, Precondition
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, Move, SetRegister, Write
-from mesh.features.agents.approvers import approvers_of, is_approver, keeper_name
 from mesh.features.agents.authority import is_person, permission_filter, require_not_revoked
 from mesh.features.agents.questions import (
     COMMENTS,
@@ -36,6 +35,7 @@ from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.swarms import inputs
 from mesh.worknode.syntax.text import Json, to_json
+lazy from mesh.features.agents.approvers import approvers_of, is_approver, keeper_name
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:

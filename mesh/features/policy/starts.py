@@ -21,11 +21,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.features.agents.usage import is_counted, runs_of
-from mesh.features.budgets.pruned_spending import PrunedSpending
 from mesh.features.index.service import Index, index_of
-from mesh.features.index.spent import SpentChange
-from mesh.features.policy.gates import review_gates
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
@@ -36,6 +32,10 @@ from mesh.worknode.lifecycle.gates import checked_task, lineage
 from mesh.worknode.state.store import Store
 from mesh.worknode.state.task_state import LOST
 from mesh.worknode.swarms.tenants import TENANT_RATE, stored_value, swarm_of
+lazy from mesh.features.agents.usage import is_counted, runs_of
+lazy from mesh.features.budgets.pruned_spending import PrunedSpending
+lazy from mesh.features.index.spent import SpentChange
+lazy from mesh.features.policy.gates import review_gates
 
 #: The register is in the plan namespace, so a member who may only work cannot raise a rate.
 RATE: Final = (NS_PLAN, "_rate")

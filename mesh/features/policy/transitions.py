@@ -39,12 +39,7 @@ from mesh.features.agents.claim_views import (
     writer_for,
 )
 from mesh.features.agents.questions import answered_keys, open_threads, says_yes
-from mesh.features.budgets.pruned_spending import PrunedSpending
-from mesh.features.budgets.spending import budget_of
-from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.bare_statuses import check_status
-from mesh.features.policy.gates import gates_of, matching, missing_verdicts
-from mesh.features.policy.plans import plan_at, plans_over
 from mesh.operations.context import Context
 from mesh.worknode.decisions import stops
 from mesh.worknode.items.task_families import gates_for
@@ -52,7 +47,6 @@ from mesh.worknode.items.view import kind_of
 from mesh.worknode.lifecycle.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
 from mesh.worknode.lifecycle.gates import checked_task, gates_at, gates_over, lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.lookup.unfinished import unfinished_below
@@ -61,6 +55,12 @@ from mesh.worknode.state.store import STATUS
 from mesh.worknode.state.task_state import COMPLETED, ENDED, FREE
 from mesh.worknode.syntax.text import Json, from_json, to_json
 from mesh.worknode.system.voters import void_holder
+lazy from mesh.features.budgets.pruned_spending import PrunedSpending
+lazy from mesh.features.budgets.spending import budget_of
+lazy from mesh.features.memory.handlers import caller_name
+lazy from mesh.features.policy.gates import gates_of, matching, missing_verdicts
+lazy from mesh.features.policy.plans import plan_at, plans_over
+lazy from mesh.worknode.lifecycle.writer import HistoryWriter
 
 #: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"

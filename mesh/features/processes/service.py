@@ -8,12 +8,12 @@ import trio
 
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, Precondition
-from mesh.features.processes import launch
-from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, read_all
-from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.observe.processes import is_running
+lazy from mesh.features.processes import launch
+lazy from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, read_all
+lazy from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 
 
 def supervisor_of(node: Node) -> ProcessSupervisor:

@@ -17,11 +17,11 @@ from crdt.classes import define, field, frozen
 from mesh.core.backoff import Backoff
 from mesh.core.effects import Log
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition
-from mesh.features.processes import launch
-from mesh.features.processes.record import writes
 from mesh.features.processes.spec import ACTIVE, FOLDER, Health, ProcessSpec, State, remove, write
 from mesh.node.node import Node
 from mesh.observe.processes import Usage, identity, is_running, usage
+lazy from mesh.features.processes import launch
+lazy from mesh.features.processes.record import writes
 
 #: Maximum number of processes that a node tracks, running or not.
 PROCESSES_MAX: Final = 256

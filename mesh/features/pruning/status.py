@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from typing import Final, TypedDict
 
 from mesh.features.agents.principals import member_refs
-from mesh.features.pruning import erasures, held_back, keeper, keeper_file, members
 from mesh.features.pruning.service import LastFailure
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.pruning.safeguards import TWIN_REMEDY, PruningRefused
 from mesh.worknode.syntax.text import iso
 from mesh.worknode.system.node_profile import MemberRef
+lazy from mesh.features.pruning import erasures, held_back, keeper, keeper_file, members
 
 #: Fewer failures in a row are usually a peer that has gone away. A guess.
 FAILURES_MIN: Final = 3

@@ -18,24 +18,8 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.agents.principals import node_of
-from mesh.features.agents.worker_versions import last_run_filter
-from mesh.features.index import text as text_index
-from mesh.features.index.items import State, storable, tag
 from mesh.features.index.service import Index, current_index, ready_index
-from mesh.features.index.subtrees import (
-    EVERYTHING,
-    NOT_INTERNAL,
-    TASKS,
-    Listing,
-    Where,
-    descendants,
-    inside,
-    latest_ended,
-    visit,
-)
-from mesh.features.query.export import TABLE_HINT
 from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
-from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -72,6 +56,22 @@ from mesh.worknode.syntax.fuzzy_match import (
     unaccented,
 )
 from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
+lazy from mesh.features.agents.worker_versions import last_run_filter
+lazy from mesh.features.index import text as text_index
+lazy from mesh.features.index.items import State, storable, tag
+lazy from mesh.features.index.subtrees import (
+    EVERYTHING,
+    NOT_INTERNAL,
+    TASKS,
+    Listing,
+    Where,
+    descendants,
+    inside,
+    latest_ended,
+    visit,
+)
+lazy from mesh.features.query.export import TABLE_HINT
+lazy from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 
 #: Views, or lines, to build between checkpoints.
 _CHECKPOINT_VIEWS: Final = 50

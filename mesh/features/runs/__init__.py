@@ -32,7 +32,8 @@ grants the call of a step that runs at most once, `unreached_calls` finds the ca
 may replace, and `once_questions` checks a person's yes to another call.
 
 Each node publishes its workers in its profile. From the profiles, `takers` tells whether any worker
-would take a ready task, and `paused_workers` lists the workers that are paused or slowed.
+would take a ready task, by the rules of `remote_eligibility` for other machines. `paused_workers`
+lists the workers that are paused or slowed.
 `own_workers` reads the status of this machine's workers, and finds the frozen ones.
 `published_workers` is what other machines learn of that, and `worker_list` lists them all.
 `home_regions` uses that list to leave a task to an idle worker of the task's region, and

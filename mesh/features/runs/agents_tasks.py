@@ -11,13 +11,13 @@ from mesh.core.writes import Create, Write
 from mesh.features.agents.authority import is_person, is_restricted_to_fields
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import has_loop
-from mesh.features.memory.handlers import tasks_claimed_by
-from mesh.features.policy import runaways
-from mesh.features.runs.run_stops import Jobs
-from mesh.features.runs.running_tasks import RunningTasks
 from mesh.operations.context import Context
 from mesh.worknode.items import descent
 from mesh.worknode.state.record import CLAIMABLE
+lazy from mesh.features.memory.handlers import tasks_claimed_by
+lazy from mesh.features.policy import runaways
+lazy from mesh.features.runs.run_stops import Jobs
+lazy from mesh.features.runs.running_tasks import RunningTasks
 
 #: The operations by which an agent chooses new tasks. Others create checks, repairs and imports.
 _CREATING: Final = frozenset({"create", "batch", "done"})

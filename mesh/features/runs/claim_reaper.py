@@ -35,21 +35,11 @@ from mesh.features.agents.registry import agent_of, has_loop, local_agent, proce
 from mesh.features.files.retention import is_present
 from mesh.features.runs import outliving_runs, takers
 from mesh.features.runs.own_claims import ClaimWatch
-from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.claiming.refusals import RefusalIndex
-from mesh.features.tasks.outcomes.claim_outcomes import (
-    claim_state,
-    deadline_ms,
-    end_unfinished,
-    max_duration_s,
-    release_count,
-)
-from mesh.features.tasks.outcomes.reruns import CRASHED, rerun_writes
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.node.sleeps import Sleeps
 from mesh.observe import process_locks
-from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -62,6 +52,16 @@ from mesh.worknode.state.store import STATUS
 from mesh.worknode.state.task_state import Step
 from mesh.worknode.syntax.text import id_text
 from mesh.worknode.system.node_profile import agent_records, has_left
+lazy from mesh.features.runs.running_tasks import RunningTasks
+lazy from mesh.features.tasks.outcomes.claim_outcomes import (
+    claim_state,
+    deadline_ms,
+    end_unfinished,
+    max_duration_s,
+    release_count,
+)
+lazy from mesh.features.tasks.outcomes.reruns import CRASHED, rerun_writes
+lazy from mesh.observe.process_tree import ProcessTree
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 REAP_S: Final = 1.0

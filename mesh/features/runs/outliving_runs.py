@@ -14,12 +14,12 @@ from mesh.core.errors import Denied
 from mesh.core.step_keys import CHILD_KEY
 from mesh.core.writes import Write
 from mesh.features.agents.registry import local_agent
-from mesh.features.runs.running_tasks import RunningTasks
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.worknode.resumption import outliving
 from mesh.worknode.resumption.parts import address_of
 from mesh.worknode.state.task_state import Step
+lazy from mesh.features.runs.running_tasks import RunningTasks
 
 #: Most cancelled runs end within this time, and then need no renewal.
 _PATIENCE_MS: Final = 3_000

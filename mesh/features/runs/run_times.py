@@ -18,16 +18,16 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.timing import Timing
-from mesh.features.agents.attempts import attempts_of
 from mesh.features.agents.questions import questions_of
-from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.runs.ends import ENDS, RunOutcome
 from mesh.worknode.items.declared import handler_of
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.task_state import Step
+lazy from mesh.features.agents.attempts import attempts_of
+lazy from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
+lazy from mesh.runs.ends import ENDS, RunOutcome
 
 BUCKETS_S: Final = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0)
 #: The names of functions that get series of their own. A guess.

@@ -5,21 +5,21 @@ from __future__ import annotations
 from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
-from mesh.features.agents.attempts import Attempt, attempts_of
 from mesh.features.agents.claim_views import last_failure
 from mesh.features.agents.questions import Question, is_question_alert, questions_of
-from mesh.features.agents.usage import Usage, counted_runs, total_usage
-from mesh.features.budgets.budgets import BudgetView, budgets_on
 from mesh.features.index.service import current_index, index_of, ready_index
-from mesh.features.index.subtrees import subtree_within
-from mesh.features.index.usage_sums import usage_below
-from mesh.features.memory.alerts import open_escalations
-from mesh.features.policy.rates import RateView, rate_views
 from mesh.operations.context import Context
 from mesh.worknode.items.task_families import members_below
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.state.record import CLAIMABLE
+lazy from mesh.features.agents.attempts import Attempt, attempts_of
+lazy from mesh.features.agents.usage import Usage, counted_runs, total_usage
+lazy from mesh.features.budgets.budgets import BudgetView, budgets_on
+lazy from mesh.features.index.subtrees import subtree_within
+lazy from mesh.features.index.usage_sums import usage_below
+lazy from mesh.features.memory.alerts import open_escalations
+lazy from mesh.features.policy.rates import RateView, rate_views
 
 #: The usage of at most this many items is added up without the search index.
 SUMMED_WORKNODES_MAX: Final = 2_000

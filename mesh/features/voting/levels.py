@@ -15,7 +15,6 @@ from mesh.core.writes import SetRegister
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.stuck import can_decide
 from mesh.features.voting.voters import is_frequent
-from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.items.compose import field_of
@@ -25,7 +24,6 @@ from mesh.worknode.lookup.names import ancestors_of, short_id
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import id_text
-from mesh.worknode.system.contention import tally_with_siblings
 from mesh.worknode.system.levels import (
     DEFAULT_LEVEL,
     LEVEL_PREFIX,
@@ -36,6 +34,8 @@ from mesh.worknode.system.levels import (
     levels_for,
 )
 from mesh.worknode.system.voters import nearest_voters
+lazy from mesh.operations.args import LevelsListArgs, LevelsSetArgs
+lazy from mesh.worknode.system.contention import tally_with_siblings
 
 #: Namespaces whose fields voters can decide; anyone who may write can publish a decision.
 _DECIDABLE: Final = frozenset({NS_PLAIN, NS_WORK})

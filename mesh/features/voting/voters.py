@@ -18,12 +18,9 @@ from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
 from mesh.features.agents.authority import require_reader
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
-from mesh.features.memory.index import ENDED_MAX, memory_index
-from mesh.features.voting.handover import hand_over, publish
 from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
 from mesh.features.voting.void_claims import clearing_writes
 from mesh.node.trials import is_trial
-from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
 from mesh.worknode.items.compose import Composed
 from mesh.worknode.lookup.names import short_id
@@ -33,6 +30,9 @@ from mesh.worknode.swarms.exclusive_setting import ALWAYS, AUTO, exclusive_setti
 from mesh.worknode.syntax.text import id_text
 from mesh.worknode.system.levels import LevelName, levels_at
 from mesh.worknode.system.voters import FIELD, nearest_voters, voters_at
+lazy from mesh.features.memory.index import ENDED_MAX, memory_index
+lazy from mesh.features.voting.handover import hand_over, publish
+lazy from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 
 _RETRIES: Final = "max_retries"
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or

@@ -21,14 +21,14 @@ import anyio.lowlevel
 from crdt.classes import define, field, frozen
 from mesh.api.sdk.errors import Unsupported, error_of
 from mesh.api.sdk.link import Link
-from mesh.api.sdk.loops.node_waits import is_passing
 from mesh.api.sdk.process.helpers import RETRY_S, masked
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition, Unknown
 from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
 from mesh.runs.groups import ONLY_GROUP, Group
-from mesh.runs.outcomes import Call
 from mesh.storage.worker_status import own_version
+lazy from mesh.api.sdk.loops.node_waits import is_passing
+lazy from mesh.runs.outcomes import Call
 
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0

@@ -14,7 +14,7 @@ from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import Precondition
-from mesh.observe.prose import masked_arguments
+lazy from mesh.observe.prose import masked_arguments
 
 #: The delay before a call is repeated after a temporary failure.
 RETRY_S: Final = 0.5

@@ -12,11 +12,11 @@ from itertools import product
 from typing import Final
 
 from mesh.api.sdk.errors import Fail, Halted, Snooze, TaskFailed, Unsupported
-from mesh.api.sdk.raised.step_errors import is_rebuilt
 from mesh.api.sdk.values import FormlessResult
 from mesh.core.errors import MeshError, Mistake, NotExclusive, Unavailable
-from mesh.runs.outcomes import Outcome, Report
-from mesh.runs.pacer import Source
+lazy from mesh.api.sdk.raised.step_errors import is_rebuilt
+lazy from mesh.runs.outcomes import Outcome, Report
+lazy from mesh.runs.pacer import Source
 
 _ERROR_STATUSES: Final = range(400, 600)
 _OUTAGE_STATUSES: Final = frozenset({408, *range(500, 600)})

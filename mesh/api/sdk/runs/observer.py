@@ -10,13 +10,13 @@ from typing import Any, Final, TypedDict
 
 from mesh.api.sdk.process.context_managers import contextmanager
 from mesh.api.sdk.process.termination import is_exit_by_signal
-from mesh.api.sdk.replay.branches import task_or_thread
-from mesh.api.sdk.replay.scopes import Scope
-from mesh.api.sdk.runs.handler_context import HANDLING
 from mesh.api.sdk.runs.spans import NO_SPAN, RunSpan
-from mesh.runs.attempt import Attempt
-from mesh.runs.ends import EndCause, outcome_of
 from mesh.storage.worker_status import STEP_CHARACTERS_MAX, RunningStep
+lazy from mesh.api.sdk.replay.branches import task_or_thread
+lazy from mesh.api.sdk.replay.scopes import Scope
+lazy from mesh.api.sdk.runs.handler_context import HANDLING
+lazy from mesh.runs.attempt import Attempt
+lazy from mesh.runs.ends import EndCause, outcome_of
 
 #: The observer of the step whose function the calling code is in. It is also set in a pool's
 #: thread, which lacks the handler's context.

@@ -18,10 +18,8 @@ from anyio.abc import TaskGroup
 
 from crdt.classes import define
 from mesh.api.sdk.errors import Halted, Snooze, Stopped, Unsupported, log_warning
-from mesh.api.sdk.loops.loop import Loop
 from mesh.api.sdk.loops.queues import Claim, Wanted
 from mesh.api.sdk.process.helpers import asyncio_task
-from mesh.api.sdk.process.job_threads import JobThreads
 from mesh.api.sdk.process.termination import is_exit_by_signal, raise_exit
 from mesh.api.sdk.raised.failures import members
 from mesh.api.sdk.replay.branches import enter_handler
@@ -32,9 +30,9 @@ from mesh.api.sdk.runs.run import CURRENT, STOPPED_HINT, Origin, Run
 from mesh.api.sdk.signatures import signature_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.fair_places import FairPlaces
+lazy from mesh.api.sdk.loops.loop import Loop
+lazy from mesh.api.sdk.process.job_threads import JobThreads
 
-#: The default `grace`. It ends before the 30 s after which Kubernetes kills a process.
-GRACE: Final = "25s"
 #: A synchronous handler takes a thread for each job. A guess.
 JOBS_MAX: Final = 10_000
 #: A job counts as held once its handler has gone on for this long after it was told to end.

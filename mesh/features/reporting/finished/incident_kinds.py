@@ -15,10 +15,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.core.handler_names import HANDLER
-from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
-from mesh.features.reporting.finished.outcomes import FlagCode, step_flags
-from mesh.features.reporting.finished.unread_messages import left_unread
 from mesh.features.reporting.waiting.unknown_calls import unsettled_calls
 from mesh.features.tasks.goals.rival_plans import built_twice
 from mesh.replica.replica import Replica
@@ -28,6 +25,9 @@ from mesh.worknode.lifecycle.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.swarms.tenants import tenant_of
 from mesh.worknode.tickets import once
+lazy from mesh.features.landing.corrections import missed_corrections, missed_rejections
+lazy from mesh.features.reporting.finished.outcomes import FlagCode, step_flags
+lazy from mesh.features.reporting.finished.unread_messages import left_unread
 
 _CHECK_EFFECTS: Final = "check its effects with mesh show TASK; then mesh comment TASK TEXT"
 #: How far apart two writes of connected machines can be without knowing of each other. A guess.

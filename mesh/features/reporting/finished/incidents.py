@@ -22,7 +22,6 @@ from mesh.features.index.service import Index, index_for, index_of
 from mesh.features.index.subtrees import key_ranges
 from mesh.features.landing import changed_checks
 from mesh.features.reporting.finished.incident_kinds import INCIDENTS, spare_uneventful_tasks
-from mesh.features.reporting.finished.outcomes import Flag, outcome_of
 from mesh.features.reporting.waiting.unknown_calls import CODE as UNKNOWN_OUTCOME
 from mesh.features.reporting.waiting.unknown_calls import unknown_calls, with_due_calls
 from mesh.features.tasks.goals.rival_plans import built_twice
@@ -43,6 +42,7 @@ from mesh.worknode.state.routine import Grade
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import RESPONSES
 from mesh.worknode.syntax.text import to_json
+lazy from mesh.features.reporting.finished.outcomes import Flag, outcome_of
 
 _REVOKED_INPUT: Final = "revoked_input"
 #: From a Friday evening to the Monday evening after it.

@@ -9,8 +9,6 @@ from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT
 from mesh.core.waits import Wait, new_wait
 from mesh.features.reporting.waiting.waits import Found
-from mesh.features.tasks.goals.deviation import deviation_of
-from mesh.features.tasks.goals.executive import pause_reason
 from mesh.operations.context import Context
 from mesh.worknode.decisions.oversight import latest_of
 from mesh.worknode.lifecycle.stage import Stage
@@ -18,6 +16,8 @@ from mesh.worknode.lookup.names import short_id, title_of
 from mesh.worknode.lookup.reading import log
 from mesh.worknode.syntax.text import id_text, to_json
 from mesh.worknode.syntax.text_versions import MARKS
+lazy from mesh.features.tasks.goals.deviation import deviation_of
+lazy from mesh.features.tasks.goals.executive import pause_reason
 
 #: The open goals that are looked at, since health probes call this often. A guess.
 GOALS_MAX: Final = 200

@@ -12,15 +12,15 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from mesh.core.waits import new_wait
-from mesh.features.agents.run_ends import recorded_ends
 from mesh.features.reporting.waiting.waits import Found
-from mesh.features.runs.groups import swarm_above
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.lookup.names import path_of, short_id
 from mesh.worknode.resumption.parts import address_of
 from mesh.worknode.resumption.steps import last_step_hlc
 from mesh.worknode.syntax.text import id_text
+lazy from mesh.features.agents.run_ends import recorded_ends
+lazy from mesh.features.runs.groups import swarm_above
 
 #: A task is reported once this many runs in a row have snoozed without storing a step. A guess.
 SNOOZES_MIN: Final = 5

@@ -21,13 +21,13 @@ from mesh.features.agents.assignment import assignees
 from mesh.features.reporting.waiting.untaken import restart_hint
 from mesh.features.reporting.waiting.waits import Found, Waits
 from mesh.features.runs.takers import Takers
-from mesh.features.runs.worker_list import WorkerView, workers_for
 from mesh.features.tasks.claiming.tenant_rests import rest_if_at_limit
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.worknode.backlog.search import Shortcuts
 from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
 from mesh.worknode.syntax.text import id_text, iso
+lazy from mesh.features.runs.worker_list import WorkerView, workers_for
 
 #: How many of a swarm's ready tasks the alert looks at, the most urgent first. A task that no
 #: worker takes moves to the front of its priority as the others are done.

@@ -8,11 +8,9 @@ from typing import Final, NamedTuple
 from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
 from mesh.features.agents.assignment import assignees
-from mesh.features.agents.run_ends import recorded_ends
 from mesh.features.agents.usage import is_counted, runs_of
 from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
-from mesh.features.reporting.waiting.projects import linked_project
 from mesh.features.runs.takers import Takers
 from mesh.features.splits.when_apart import absences
 from mesh.operations.context import Context
@@ -24,6 +22,8 @@ from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.outputs.files import FileRecord
 from mesh.worknode.state.store import Store
+lazy from mesh.features.agents.run_ends import recorded_ends
+lazy from mesh.features.reporting.waiting.projects import linked_project
 
 #: A task needs a person after this time if its workers are unfit, or may not take it. A guess.
 UNFIT_MS: Final = 600_000

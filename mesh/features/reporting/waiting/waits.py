@@ -20,12 +20,9 @@ from mesh.features.agents.claim_views import (
     standing_failure,
 )
 from mesh.features.agents.questions import answer_hint, questions_of
-from mesh.features.budgets.budgets import reported_fraction, share_view, warning_of
 from mesh.features.budgets.charges import doubtful_task
 from mesh.features.budgets.spending import Spending, hard_budgets, notable_spending, spending_on
 from mesh.features.landing.presence import presences
-from mesh.features.landing.records import target_of
-from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
@@ -43,7 +40,6 @@ from mesh.features.reporting.waiting.untaken import (
     unserved_swarm,
     untaken,
 )
-from mesh.features.runs.absent_shares import AbsentShares
 from mesh.features.runs.paused_workers import (
     machines_with_held_jobs,
     paused_machines,
@@ -53,20 +49,10 @@ from mesh.features.runs.takers import Takers
 from mesh.features.splits import host_lists
 from mesh.features.splits.majority import works_in
 from mesh.features.splits.when_apart import absences, apart_obstacle, heard_hosts, remedy
-from mesh.features.tasks.batches.mapped_tasks import has_undone_child, open_children
-from mesh.features.tasks.claiming import hiccups
-from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
-from mesh.features.tasks.claiming.hard_budgets import whole_limits
 from mesh.features.tasks.claiming.once_waits import AFTER_A_LOSS
 from mesh.features.tasks.claiming.parked_claims import CLOCK_HINT, parked_obstacle
-from mesh.features.tasks.claiming.precedence import work_ahead
 from mesh.features.tasks.claiming.rates import ReachedRates
 from mesh.features.tasks.claiming.reserves import Lack, Reserves
-from mesh.features.tasks.finishing.review import subject_of
-from mesh.features.tasks.goals import file_requests, follow_ups, judgement
-from mesh.features.tasks.goals.breakdown import is_settling, proposing_goal
-from mesh.features.tasks.goals.replanning import goes_to_planner
-from mesh.features.tasks.steering.instructions import conflicting_fields
 from mesh.operations.context import Context
 from mesh.storage.worker_registry import resumes_at_ms
 from mesh.worknode.backlog.endings import Left
@@ -82,6 +68,20 @@ from mesh.worknode.resumption.parts import address_of
 from mesh.worknode.syntax.text import id_bytes, id_text, iso
 from mesh.worknode.tickets import once
 from mesh.worknode.tickets.lost_tickets import loss_for
+lazy from mesh.features.budgets.budgets import reported_fraction, share_view, warning_of
+lazy from mesh.features.landing.records import target_of
+lazy from mesh.features.landing.revert_records import original_of
+lazy from mesh.features.runs.absent_shares import AbsentShares
+lazy from mesh.features.tasks.batches.mapped_tasks import has_undone_child, open_children
+lazy from mesh.features.tasks.claiming import hiccups
+lazy from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
+lazy from mesh.features.tasks.claiming.hard_budgets import whole_limits
+lazy from mesh.features.tasks.claiming.precedence import work_ahead
+lazy from mesh.features.tasks.finishing.review import subject_of
+lazy from mesh.features.tasks.goals import file_requests, follow_ups, judgement
+lazy from mesh.features.tasks.goals.breakdown import is_settling, proposing_goal
+lazy from mesh.features.tasks.goals.replanning import goes_to_planner
+lazy from mesh.features.tasks.steering.instructions import conflicting_fields
 
 #: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
 STALLED_MS: Final = 3 * 3_600_000

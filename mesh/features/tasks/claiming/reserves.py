@@ -26,13 +26,13 @@ from mesh.features.budgets.budget_shares import is_near
 from mesh.features.budgets.run_costs import Expected, RunCosts, Use, handler_for
 from mesh.features.budgets.running_totals import RunningTotals
 from mesh.features.budgets.spending import Spending, hard_spending, one_reading, spending_on
-from mesh.features.tasks.batches.mapped_tasks import open_children_on
-from mesh.features.tasks.steering.instructions import is_handlers
 from mesh.node.node import Node
 from mesh.worknode.items.task_families import charged_items
 from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.resumption.steps import has_steps
+lazy from mesh.features.tasks.batches.mapped_tasks import open_children_on
+lazy from mesh.features.tasks.steering.instructions import is_handlers
 
 #: What a run is assumed to use until one of its handler has ended, and the most of a limit that
 #: this may be. Guesses.

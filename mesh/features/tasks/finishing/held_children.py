@@ -9,16 +9,16 @@ what the limit forbids. So the child is cancelled, until another caller asks for
 from __future__ import annotations
 
 from capability.ids import WorknodeId
-from mesh.features.budgets.spending import spending_on
-from mesh.features.tasks.batches.mapped_tasks import cancel_for_limit
-from mesh.features.tasks.claiming.hard_budgets import reached_limits
-from mesh.features.tasks.claiming.reserves import Reserves
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.decisions import stops
 from mesh.worknode.items.task_families import callers_of, parts_of
 from mesh.worknode.lifecycle.stage import END_STAGES
 from mesh.worknode.resumption.made_tasks import awaited_tasks
+lazy from mesh.features.budgets.spending import spending_on
+lazy from mesh.features.tasks.batches.mapped_tasks import cancel_for_limit
+lazy from mesh.features.tasks.claiming.hard_budgets import reached_limits
+lazy from mesh.features.tasks.claiming.reserves import Reserves
 
 
 async def cancel_held_children(node: Node) -> None:

@@ -16,18 +16,6 @@ from capability.ops import NS_PLAN
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.agents.questions import questions_of
-from mesh.features.policy.file_scopes import PATTERNS_MAX, parse_patterns
-from mesh.features.policy.plans import first_violation, plan_at, plans_over
-from mesh.features.tasks.goals.approvals import (
-    PLAN_TITLE,
-    files_write,
-    is_unattended,
-    may_decide,
-    needs_approval,
-    proposed_files,
-    require_planner,
-)
-from mesh.features.tasks.steering.answers import is_waiting, record_answer
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -36,6 +24,18 @@ from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import short_id, title_of
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import from_json, to_json
+lazy from mesh.features.policy.file_scopes import PATTERNS_MAX, parse_patterns
+lazy from mesh.features.policy.plans import first_violation, plan_at, plans_over
+lazy from mesh.features.tasks.goals.approvals import (
+    PLAN_TITLE,
+    files_write,
+    is_unattended,
+    may_decide,
+    needs_approval,
+    proposed_files,
+    require_planner,
+)
+lazy from mesh.features.tasks.steering.answers import is_waiting, record_answer
 
 #: Requests of one task that are granted without a person, where approval is off.
 ROUTINE_MAX: Final = 2

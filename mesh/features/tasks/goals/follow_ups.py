@@ -12,19 +12,19 @@ from crdt.cells import SET
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.claim_views import writer_for
-from mesh.features.memory.handlers import comment_on
-from mesh.features.tasks.goals.approvals import may_decide, needs_approval, require_planner
-from mesh.features.tasks.goals.proposal import SUBTASKS_MAX
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.decisions import stops
-from mesh.worknode.decisions.follow_ups import is_in_follow_up
 from mesh.worknode.lifecycle.goals import is_goal
 from mesh.worknode.lifecycle.stage import Stage
 from mesh.worknode.lookup.names import short_id
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.syntax.text import node_of
+lazy from mesh.features.memory.handlers import comment_on
+lazy from mesh.features.tasks.goals.approvals import may_decide, needs_approval, require_planner
+lazy from mesh.features.tasks.goals.proposal import SUBTASKS_MAX
+lazy from mesh.worknode.decisions.follow_ups import is_in_follow_up
 
 #: What a follow-up takes from its goal, so that the same gates and workers apply to it.
 _INHERITED: Final = ("labels", "skills", "assignees")

@@ -30,7 +30,6 @@ from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.questions import COMMENTS, Thread, open_threads, threads_of
 from mesh.features.policy.edits import is_persons_name
-from mesh.features.tasks.steering.answers import record_answer, record_withdrawal, resume
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -43,6 +42,7 @@ from mesh.worknode.resumption.steps import (
     era_of,
     is_yes,
 )
+lazy from mesh.features.tasks.steering.answers import record_answer, record_withdrawal, resume
 
 #: The node that asked a question closes it at its deadline. Each other node waits a further
 #: `_OTHERS_AFTER_MS` plus its own fraction of `_OTHERS_WITHIN_MS`, so that one node's write usually
