@@ -25,6 +25,7 @@ from mesh.features.agents.registry import profile_field
 from mesh.features.budgets.budget_shares import is_near
 from mesh.features.landing import presence
 from mesh.features.runs import paused_workers, published_workers, takers
+from mesh.features.runs.groups import swarm_in
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -38,7 +39,6 @@ from mesh.worknode.system import node_profile
 from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
 from mesh.worknode.system.node_profile import own_scope, profile_id
 from mesh.worknode.system.profile_copies import BLOCKED, FOLDER, copy_name
-lazy from mesh.features.runs.groups import swarm_in
 
 #: A copy also depends on the tree, so it is made again this often although the profile is the same.
 _STALE_MS: Final = 60_000

@@ -10,14 +10,14 @@ import trio
 
 from mesh.core.errors import Denied
 from mesh.features.agents.registry import profile_field, profile_writes
-from mesh.features.cluster.profile_copies import update_copies
-from mesh.features.runs.referred_tasks import decide_referrals
-from mesh.features.runs.renewals import RENEWAL_S, renew
-from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claiming.referrals import LACKS_READER, Decisions
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.replica.rights import reads_all
+lazy from mesh.features.cluster.profile_copies import update_copies
+lazy from mesh.features.runs.referred_tasks import decide_referrals
+lazy from mesh.features.runs.renewals import RENEWAL_S, renew
+lazy from mesh.features.runs.running_tasks import RunningTasks
+lazy from mesh.features.tasks.claiming.referrals import LACKS_READER, Decisions
 
 _WAIT_S: Final = 1.0
 #: Far below the time in which the other side of a split is assumed to learn of a share.
