@@ -79,6 +79,9 @@ class _StandInSigner:
     def decrypt(self, sealed_box: bytes) -> bytes | None:
         return SeedSigner(self._seed).decrypt(sealed_box)
 
+    def agree(self, other: NodeKey) -> bytes | None:
+        return SeedSigner(self._seed).agree(other)
+
 
 def _mac(seed: bytes, data: bytes) -> bytes:
     return hashlib.blake2b(data, key=seed, digest_size=SIGNATURE_BYTES).digest()

@@ -15,6 +15,7 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.envelopes import Envelopes
 from capability.errors import FormError
 from capability.ids import NodeKey, digest
 from capability.keys import Signer
@@ -69,6 +70,8 @@ REQUESTS_MAX: Final = 256
 #: Bounded because the persisted state of each group is also kept in memory.
 GROUPS_MAX: Final = 128
 _GROUP: Final = b"worknode-mesh group of voters"
+#: The context of a forwarded message's envelope.
+_BALLOT: Final = "ballot"
 #: Set to the node's key when its database is rebuilt by a restore or a repair. Raft is safe only if
 #: a voter remembers its votes, so that key never votes again.
 META_VOTING: Final = "voting"
@@ -93,11 +96,13 @@ class Router:
     Routes requests to a group, and its responses, between nodes that have no link.
 
     In a large mesh the leader cannot stay linked to every requester. A node therefore asks through
-    any linked voter, which forwards the message exactly one hop.
+    any linked voter, which forwards the message exactly one hop. That may be a voter of another
+    subtree, so in a mesh with restricted members the message is in an envelope.
     """
 
     own: NodeKey
     links: dict[int, NodeKey]
+    envelopes: Envelopes | None = None
     routes: dict[NodeKey, NodeKey] = field(factory=dict)
 
     def route(
@@ -120,12 +125,19 @@ class Router:
         return (to, message) if hop is None else (hop, self.wrap(to, message))
 
     def wrap(self, to: NodeKey, message: VoterMessage) -> Forwarded:
-        return Forwarded(self.own, to, encode(write_tagged(message, KINDS)))
+        payload = encode(write_tagged(message, KINDS))
+        if self.envelopes is not None and self.envelopes.are_needed():
+            payload = encode(self.envelopes.close(to, _BALLOT, payload))
+        return Forwarded(self.own, to, payload)
 
     def unwrap(self, sender: NodeKey, forwarded: Forwarded) -> Request | Response | None:
         """Decode a consensus message relayed by *sender*, and note the route; None if invalid."""
         try:
-            message = read_tagged(decode(forwarded.payload, size_max=MESSAGE_BYTES_MAX), KINDS)
+            value = decode(forwarded.payload, size_max=MESSAGE_BYTES_MAX)
+            if isinstance(value, bytes) and self.envelopes is not None:
+                contents = self.envelopes.open(forwarded.origin, _BALLOT, value) or b""
+                value = decode(contents, size_max=MESSAGE_BYTES_MAX)
+            message = read_tagged(value, KINDS)
         except FormError, CodecError:
             return None
         if not isinstance(message, Request | Response):
@@ -173,13 +185,14 @@ class Voting:
     requests: dict[int, _Request] = field(factory=dict)
     #: The number of the last request.
     last_number: int = 0
+    envelopes: Envelopes | None = None
 
     router: Router = field(init=False)
 
     message_types: tuple[type, ...] = (VoterBatch,)
 
     def __attrs_post_init__(self) -> None:
-        self.router = Router(self.signer.public, self.links)
+        self.router = Router(self.signer.public, self.links, self.envelopes)
 
     # -- links ----------------------------------------------------------------------------------
 

@@ -85,6 +85,8 @@ class ReadRange:
     subject: bytes
     offset: int
     length: int
+    #: The member that gets the data. Those that relay it cannot read it.
+    reader: NodeKey
 
 
 @statically_frozen

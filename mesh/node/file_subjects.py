@@ -8,7 +8,7 @@ answered like a missing file. The kinds 4 and 5 are those of `output_server`.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
 from pathlib import Path
 from typing import Final
@@ -34,6 +34,8 @@ _STATE: Final = struct.Struct(">BQ")
 
 #: A file or its bytes, the files of a pack, or nothing.
 type Content = Path | bytes | list[Path | bytes | None] | None
+#: Whether the requester may read an item. None stands for one that may read everything.
+type MayRead = Callable[[WorknodeId], bool] | None
 
 
 class LogState(IntEnum):
@@ -86,34 +88,37 @@ def parse_log_state(data: bytes) -> tuple[LogState, int]:
         return LogState.MISSING, 0
 
 
-def content_of(home: Path, replica: Replica, subject: bytes) -> Content:
+def content_of(home: Path, replica: Replica, subject: bytes, may_read: MayRead = None) -> Content:
     """
     Resolve the identifier (*subject*) in a peer's file transfer request to the data to send.
 
     Return the path of an attached file or of a task run's output, the encoded state of such an
-    output, the paths of a pack's files, or None if this node does not serve it.
+    output, the paths of a pack's files, or None if this node does not serve it. What the
+    requester may not read counts as missing.
     """
     kind = subject[:1]
     key = subject[1:]
     if kind == _FILE:
-        return _blob_of(home, replica, WorknodeId(key))
+        return _blob_of(home, replica, WorknodeId(key), may_read)
     if kind == _PACK and len(key) % PREFIX_BYTES == 0:
         index = index_of(replica.store)
         rest = b"\xff" * (WORKNODE_BYTES - PREFIX_BYTES)
         prefixes = (key[at : at + PREFIX_BYTES] for at in range(0, len(key), PREFIX_BYTES))
         matches = (index.between(prefix, prefix + rest) for prefix in prefixes)
-        return [_blob_of(home, replica, ids[0]) if ids else None for ids in matches]
+        return [_blob_of(home, replica, ids[0], may_read) if ids else None for ids in matches]
     if kind in {_LOG, _LOG_STATE} and len(key) == _RUN.size:
         task, node, attempt = _RUN.unpack(key)
-        if node == replica.author:
+        if node == replica.author and (may_read is None or may_read(task)):
             path = attempt_logs.log_path(home, id_text(task), attempt)
             return path if kind == _LOG else _state_of(path)
     return None
 
 
-def _blob_of(home: Path, replica: Replica, file_id: WorknodeId) -> Path | bytes | None:
+def _blob_of(
+    home: Path, replica: Replica, file_id: WorknodeId, may_read: MayRead
+) -> Path | bytes | None:
     record = file_record(replica.store, file_id)
-    if record is None or record.is_deleted:
+    if record is None or record.is_deleted or (may_read and not may_read(file_id)):
         return None
     path = BlobStore.of(home).path(record.digest)
     return path if path.exists() else log_from_result(replica.store, record)

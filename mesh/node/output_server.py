@@ -26,6 +26,7 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
 from mesh.core.bounded import drop_oldest
 from mesh.core.emitted import LINE_BYTES_MAX
+from mesh.node.file_subjects import MayRead
 from mesh.storage.run_output import output_path, read_lines
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.syntax.text import id_text
@@ -117,6 +118,7 @@ def _frames_in(answer: bytes) -> Iterator[Frame]:
 
 @define(eq=False)
 class _Watch:
+    task: WorknodeId
     path: str
     offset: int
 
@@ -158,8 +160,19 @@ class OutputServer:
     _sessions: dict[bytes, _Session] = field(factory=dict)
     _held: int = 0
 
-    async def answer(self, subject: bytes, offset: int, length: int) -> bytes | None:
-        """Return the answer to a read or poll; None if it is malformed, or for another node."""
+    async def answer(
+        self,
+        subject: bytes,
+        offset: int,
+        length: int,
+        reader: bytes = b"",
+        may_read: MayRead = None,
+    ) -> bytes | None:
+        """
+        Return the answer to a read or poll; None if it is malformed, refused, or for another node.
+
+        Each *reader* has sessions of its own, since a relay sees their names.
+        """
         if subject[1:33] != self.own:
             return None
         if not length:
@@ -167,20 +180,26 @@ class OutputServer:
         try:
             if subject[:1] == _READ_KIND:
                 _, _, session, watch, task, attempt = _READ.unpack(subject)
+                if may_read and not may_read(task):
+                    return None
+                name = b"" if session == _NO_SESSION else reader + session
                 path = output_path(self.home, id_text(task), attempt)
-                return self._read(path, offset, session, watch)
+                return self._read(_Watch(task, path, offset), name, watch)
             _, _, session, may_hold = _POLL.unpack_from(subject)
             ended = [number for (number,) in _WATCH.iter_unpack(subject[_POLL.size :])]
         except struct.error:
             return None
-        return await self._poll(session, ended, may_hold=may_hold)
+        if may_read and (known := self._sessions.get(reader + session)):
+            ended += [number for number, it in known.watches.items() if not may_read(it.task)]
+        return await self._poll(reader + session, ended, may_hold=may_hold)
 
-    def _read(self, path: str, offset: int, name: bytes, watch: int) -> bytes:
-        lines = read_lines(path, offset, _READ_BYTES)
-        if name != _NO_SESSION and is_at_end(lines):
+    def _read(self, start: _Watch, name: bytes, watch: int) -> bytes:
+        lines = read_lines(start.path, start.offset, _READ_BYTES)
+        if name and is_at_end(lines):
             session = self._sessions.get(name) or self._new_session(name)
             session.asked_s = trio.current_time()
-            session.watches.setdefault(watch, _Watch(path, offset + len(lines)))
+            start.offset += len(lines)
+            session.watches.setdefault(watch, start)
             drop_oldest(session.watches, _WATCHES_MAX)
         return lines
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from capability.envelopes import Envelopes
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
-from mesh.transfer.messages import Locate, TransferMessage
+from mesh.transfer.messages import Locate, Route, TransferMessage
 
 
 @define
@@ -17,6 +18,7 @@ class Neighbours:
 
     own: NodeKey
     encode: Callable[[TransferMessage], bytes]
+    envelopes: Envelopes | None = None
     links: dict[int, NodeKey] = field(factory=dict)
     _number: int = 0
 
@@ -24,6 +26,11 @@ class Neighbours:
         """Return a new id for a file request or disk job; the clock keeps it unique on restart."""
         self._number = max(self._number + 1, now.wall_ms * 1000)
         return self._number
+
+    def envelopes_for(self, route: Route) -> Envelopes | None:
+        """Return what encrypts the data on *route*, if a relay on it might not be a reader."""
+        envelopes = self.envelopes
+        return envelopes if len(route) > 2 and envelopes and envelopes.are_needed() else None
 
     def has(self, peer: NodeKey) -> bool:
         return peer in self.links.values()

@@ -177,6 +177,9 @@ class _ImpersonatingSigner:
     def decrypt(self, sealed_box: bytes) -> bytes | None:
         return self.own.decrypt(sealed_box)
 
+    def agree(self, other: NodeKey) -> bytes | None:
+        return self.own.agree(other)
+
 
 def _impersonated_entry(attacker: Attacker) -> Entry:
     """Forge the next entry in a random honest node's log, signing with the attacker's key."""

@@ -8,7 +8,7 @@ import trio
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.features.files.retention import is_kept_elsewhere, is_live, is_permanent
+from mesh.features.files.retention import is_kept_elsewhere, is_live, is_permanent, readers_among
 from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -49,8 +49,8 @@ async def await_copies(context: Context, item: WorknodeId) -> None:
     def sole() -> list[str]:
         return [it.name for it in _given(node, item) if not is_kept_elsewhere(node, it)]
 
-    others = set(node.replica.entry_store.ledger.members()) - {node.node_key}
-    keepers = {key for key in others if is_permanent(node, key)}
+    others = frozenset(node.replica.entry_store.ledger.members()) - {node.node_key}
+    keepers = {key for key in readers_among(node, others, item) if is_permanent(node, key)}
     with trio.move_on_after(COPY_S_MAX):
         while keepers & _online(node) and sole():  # noqa: ASYNC110 - peers leave without an event
             await trio.sleep(_POLL_S)

@@ -16,6 +16,7 @@ from crdt.hlc import milliseconds
 from mesh.engine.hello import is_member
 from mesh.node import pruned_files
 from mesh.node.node import Node
+from mesh.replica.rights import may_read
 from mesh.replica.transient import is_ephemeral
 from mesh.worknode.lookup.names import ancestors_of, is_archived
 from mesh.worknode.lookup.reading import register
@@ -131,9 +132,19 @@ def is_permanent(node: Node, key: NodeKey) -> bool:
     )
 
 
+def readers_among(node: Node, members: frozenset[NodeKey], item: WorknodeId) -> frozenset[NodeKey]:
+    """Return those of *members* that may read *item*. Only they take and keep its files."""
+    replica = node.replica
+    if not replica.entry_store.ledger.links.has_restricted:
+        return members
+    now_ms = node.now().wall_ms
+    return frozenset(key for key in members if may_read(replica, key, item, now_ms))
+
+
 def is_kept_elsewhere(node: Node, record: FileRecord) -> bool:
     """Whether another permanent member has confirmed a copy."""
-    return any(key != node.node_key and is_permanent(node, key) for key in record.holders)
+    holders = readers_among(node, record.holders, record.id)
+    return any(key != node.node_key and is_permanent(node, key) for key in holders)
 
 
 def _is_waiting(node: Node, task: WorknodeId) -> bool:

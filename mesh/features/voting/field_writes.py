@@ -7,16 +7,19 @@ from collections.abc import Sequence
 import trio
 
 from capability.decision import VALUE_BYTES_MAX, Decision, verify_decision
+from capability.ids import NodeKey
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, UsageError
 from mesh.core.inputs import EVENTUAL, LOCAL, DecideValue, Stands
 from mesh.core.writes import Append, Increment, SetRegister, Write
+from mesh.engine.hello import is_member
 from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.levels import VOTED_LEVELS, effective_level
 from mesh.operations.context import Context
+from mesh.replica.rights import may_read
 from mesh.worknode.items.compose import check_expected, field_of, format_value
 from mesh.worknode.items.view import kind_of
 from mesh.worknode.lookup.names import short_id
@@ -179,6 +182,7 @@ async def _request_decision(
             f"{VALUE_BYTES_MAX} for a field whose changes the voters must approve",
             hint="keep a long text in another field",
         )
+    _require_readers(context, group.keys, write)
     # Do not yield here: the condition must be checked against the state of that decision.
     _check_conditions(context, expect, write)
     after = latest_index(store, write.node, level, write.ns, write.name)
@@ -196,6 +200,19 @@ async def _request_decision(
             hint="repeat the update",
         )
     return outcome
+
+
+def _require_readers(context: Context, voters: Sequence[NodeKey], write: SetRegister) -> None:
+    """Every voter gets the value, also one that has lost the subtree and is still a member."""
+    replica = context.node.replica
+    now = context.node.now()
+    for voter in voters:
+        if is_member(replica, voter, now) and not may_read(replica, voter, write.node, now.wall_ms):
+            name = context.labels()(voter) or voter.hex()[:8]
+            raise Precondition(
+                f"the voter {name} would get the value of {write.name}, but may not read the item",
+                hint=f"remove it with `mesh voters remove {name}`, and repeat `mesh levels set`",
+            )
 
 
 def _check_conditions(context: Context, expect: Expected, write: SetRegister) -> None:
