@@ -49,6 +49,8 @@ The other files, by subject:
   `member_scopes` lists the subtrees that they name, and `readers` those that each member reads.
   `validation` takes an entry to its `verdict`, and `revalidation` repeats that after a cut or a
   fork.
+- `envelopes` encrypts a message for one member, which others pass on. `disclosure` has the key of
+  a single box.
 - Joining: `ticket` is the text that admits a node, and `join_keys` pins a ticket's first use.
   Until then the node is provisional.
 - Stored logs: `frontier` sums up how much of each lane is stored, and `lane_prefix` stands for a

@@ -11,6 +11,7 @@ permission for each operation. A file therefore cannot show a permission that wa
 Limits: the file may predate the latest revocation, so its creation time is printed. For a forked
 log, any binding pin is accepted as selecting the branch. The end of a log after too many rejected
 entries is not computed. In a pruned mesh, the keeper vouches for omissions and blanked bodies.
+An encrypted operation is not checked to be in its item's box, nor a runner's to belong to a run.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from __future__ import annotations
 import hashlib
 import json
 import sys
+import zlib
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgpack
-from nacl.exceptions import BadSignatureError
+from nacl.bindings import crypto_aead_chacha20poly1305_ietf_decrypt
+from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.signing import VerifyKey
 
 GRANT = 1
@@ -51,7 +54,10 @@ OWN_P = 4096
 OF_NAMESPACE = {0: WRITE_P, 1: WRITE_P, 2: COMMENT_P, 3: PLAN_P, 4: APPROVE_P, 6: ADMIN_P}
 TRASH = b"\xff" * 16
 #: The caveats that an authority entry can satisfy.
-AUTHORITY_CAVEATS = (4, 5, 6, 7, 9, 10, 11)
+AUTHORITY_CAVEATS = (4, 5, 6, 7, 9, 10, 11, 12, 13)
+#: The caveat with which a grant without READ lets its holder read its subtrees.
+READS_SCOPES = (13, 1)
+BOX_BYTES_MAX = 256 * 1024
 
 
 class Refused(Exception):
@@ -95,6 +101,19 @@ def worknode(parent: bytes, key_class: int, key: bytes) -> bytes:
     return blake("worknode", parent + bytes([key_class]) + key, 16)
 
 
+def open_box(cipher: bytes, context: bytes, nonce: bytes, subkey: bytes) -> Any:
+    """Return the contents of a box. XChaCha20 has derived *subkey* from the nonce's first bytes."""
+    try:
+        plain = crypto_aead_chacha20poly1305_ietf_decrypt(
+            cipher, context, bytes(4) + nonce[16:], subkey
+        )
+        if plain[0]:
+            return unpack(zlib.decompressobj(-zlib.MAX_WBITS).decompress(plain[1:], BOX_BYTES_MAX))
+    except CryptoError, zlib.error:
+        raise Refused("a key in the file does not open its box") from None
+    return unpack(plain[1:])
+
+
 class Pruning(NamedTuple):
     """What the signer of a pruning vouches for (docs/development/formats/pruning-order.md)."""
 
@@ -128,6 +147,8 @@ class AuditFile:
         self.entries: dict[bytes, Entry] = {}
         self.origins: dict[bytes, tuple[bytes, int, bytes]] = {}
         self.memo: dict[bytes, str | None] = {}
+        #: The entries whose body in this file is the keeper's, and not the author's.
+        self.blanked: set[bytes] = set()
         self.pruning = read_pruning(bytes.fromhex(document.get("pruning", "")), self.id)
         for text in document["authority"]:
             self.read(text)
@@ -163,10 +184,10 @@ class AuditFile:
         name = blake("entry", header)
         if seq <= self.pruning.floors.get((author, lane), 0) and name not in self.pruning.kept:
             raise Refused(f"entry {name.hex()} is not among those that the pruning kept")
-        if lane:
-            hashed = self.pruning.blanked.get(name, hashed)
         if body is not None and blake("body", body) != hashed:
-            raise Refused(f"entry {name.hex()} does not match its signed body hash")
+            if not lane or blake("body", body) != self.pruning.blanked.get(name):
+                raise Refused(f"entry {name.hex()} does not match its signed body hash")
+            self.blanked.add(name)
         signed = b"worknode-mesh/v1/entry\0" + (self.id if kind else bytes(32)) + header
         try:
             VerifyKey(author).verify(signed, signature)
@@ -182,7 +203,7 @@ class AuditFile:
         known = self.entries.get(name)
         if known is None or known.body is None:
             self.entries[name] = entry
-        return self.entries[name]
+        return entry
 
     # -- chains ---------------------------------------------------------------------------------
 
@@ -220,7 +241,9 @@ class AuditFile:
         _, kind, _, perms, depth, nbf, exp, _, _ = link.body
         parent = above[-1].body if above else (b"", 0, (), ALL, DEPTH_MAX, 0, NEVER_MS, (), "")
         direct = dict(parent[7])
+        reads = parent[3] & READ_P or any(READS_SCOPES in it.body[7] for it in above)
         bad = {
+            "reading that its parent lacks": READS_SCOPES in link.body[7] and not reads,
             "more permissions than its parent": perms & ~parent[3] or perms & ~direct.get(9, ALL),
             "permissions without DELEGATE": not parent[3] & DELEGATE_P,
             "a longer validity than its parent": nbf < parent[5] or exp > parent[6],
@@ -398,6 +421,23 @@ class AuditFile:
 
     # -- operations -----------------------------------------------------------------------------
 
+    def operations(self, entry: Entry, item: dict[str, Any]) -> list[tuple[Entry, Any]]:
+        """Return the listed operations, each with the entry as it has that operation's tables."""
+        if len(entry.body) == 7:
+            is_blanked = entry.id in self.blanked
+            return [(entry, op) for op in entry.body[6] if not (is_blanked and is_padding(op))]
+        *frame, epoch, boxes = entry.body
+        opened = {}
+        first = 0
+        for (count, labels, nonce, cipher), key in zip(boxes, item["keys"], strict=True):
+            if key is not None:
+                context = msgpack.packb((self.id, entry.author, entry.seq, epoch, labels, first))
+                nodes, names, ops = open_box(cipher, context, nonce, bytes.fromhex(key))
+                part = entry._replace(body=(*frame, nodes, names, ops))
+                opened |= {first + at: (part, ops[at]) for at in range(count)}
+            first += count
+        return [opened[index] for index in item["indexes"]]
+
     def allows(self, entry: Entry, op: Any, by: Entry) -> bool:
         """
         Whether the grants behind the log entry *by* authorize the operation *op* of *entry*.
@@ -418,6 +458,8 @@ class AuditFile:
                 6: lambda v: entry.seq <= v,
                 7: lambda v: len(chain) <= v,
                 8: lambda v: session == v,
+                12: lambda v: v == 1,
+                13: lambda v: v == 1,
             }
             if key not in (9, 10, 11) and not (key in good and good[key](value)):
                 return False
@@ -465,15 +507,15 @@ def verify(document: dict[str, Any]) -> list[str]:
             reason = None
             by = authority_entry
         name = f"entry {entry.id.hex()[:8]} of {entry.author.hex()[:8]}"
-        is_blanked = entry.id in mesh.pruning.blanked
+        is_blanked = entry.id in mesh.blanked
         if is_blanked != item.get("blanked", False):
             problems.append(f"{name} is wrongly marked as {'whole' if is_blanked else 'blanked'}")
         if item["counts"] and reason is not None:
             problems.append(f"{name} is marked valid, but is not: {reason}")
         elif item["counts"] and entry.lane:
-            ops = [op for op in entry.body[6] if not (is_blanked and is_padding(op))]
-            for index, (op, counts) in enumerate(zip(ops, item["operations"], strict=True)):
-                if counts and not mesh.allows(entry, op, by):
+            ops = mesh.operations(entry, item)
+            for index, ((part, op), counts) in enumerate(zip(ops, item["operations"], strict=True)):
+                if counts and not mesh.allows(part, op, by):
                     problems.append(
                         f"{name}: operation {index} is marked valid, but is not authorized"
                     )

@@ -11,16 +11,16 @@ from typing import Final, NotRequired, TypedDict
 import trio
 
 from capability import bodies, ops, permissions
-from capability.data_body import is_padding, parse_op
-from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
+from capability.boxes import is_encrypted
+from capability.data_body import Data, is_padding, parse_op
+from capability.entry import KIND_KEYS, LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import NodeKey
 from capability.limits import NEVER_MS
 from capability.links import AuthorityEntry
 from capability.verdict import Verdict
-from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
-from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
+from mesh.features.access.audit_export import AuditEntry, AuditOperation, as_signed, write_export
 from mesh.features.access.history import describe_change, invalid_reason
 from mesh.features.agents.principals import Target, agents_of, nodes_of
 from mesh.features.agents.registry import session_label
@@ -147,6 +147,8 @@ def _caveat(key: int, value: object) -> str:
     """
     if (key, value) == bodies.RUNS_ONLY:
         return "only what a task's run stores"
+    if (key, value) == bodies.READS_SCOPES:
+        return "reads only its subtrees"
     name = _CAVEATS.get(key)
     if name is None:
         return f"unknown restriction {key}: this grant allows nothing"
@@ -282,7 +284,7 @@ async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> l
         return sorted(both, key=lambda n: store.table.hlcs[n])[-limit:]
     numbers: list[int] = []
     for index, n in enumerate(islice(_newest_first(store, target.node, LANE_DATA), SCANNED_MAX)):
-        data = data_of(store.read(n))
+        data = store.data_at(n)
         if data is not None and data.session == target.session:
             numbers.append(n)
         if len(numbers) == limit:
@@ -313,10 +315,10 @@ def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int
 def _row(context: Context, n: int) -> AuditEntry:
     """Build the audit report's row for log entry *n*: its author, grant and valid operations."""
     replica = context.node.replica
-    entry = replica.entry_store.read(n)
+    entry = as_signed(replica.entry_store, n)
     table = replica.table
     views = Views(replica, label=context.labels())
-    data = data_of(entry)
+    data = replica.entry_store.data_of(entry)
     header = entry.header
     is_valid = table.verdicts[n] == Verdict.COUNTS
     session = data.session if data is not None else b""
@@ -335,10 +337,12 @@ def _row(context: Context, n: int) -> AuditEntry:
         "reason": invalid_reason(replica, views, entry) if not is_valid else _note(n, replica),
         "did": _authority_operations(context, act)
         if data is None
-        else _operations(replica, entry, n),
+        else _operations(replica, entry, data, n),
     }
     if entry.is_blanked:
         row["blanked"] = True
+    if is_encrypted(entry) and (data is None or None in (data.keys or ())):
+        row["unread"] = True
     return row
 
 
@@ -346,9 +350,11 @@ def _note(n: int, replica: Replica) -> str | None:
     """
     Return the audit remark for a valid log entry that is a special case, or None.
 
-    The cases are an entry that is not applied yet because its timestamp is in the future, and one
-    that was adopted after its author was revoked.
+    The cases are an entry that is not applied yet because it lacks its key or its timestamp is in
+    the future, and one that was adopted after its author was revoked.
     """
+    if any(n in locked for locked in replica.entry_store.locked.values()):
+        return "its key has not arrived"
     if n in replica.table.parked:
         return "its timestamp is in the future"
     return "adopted" if n in replica.table.adopted else None
@@ -361,7 +367,7 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
         return []
     acts = context.node.replica.entry_store.ledger.links.acts
     subject: NodeKey | None
-    verb = "pin"
+    verb = "share keys" if act.header.kind == KIND_KEYS else "pin"
     subject = None
     if act.grant is not None:
         verb = "grant"
@@ -386,11 +392,10 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
     ]
 
 
-def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
+def _operations(replica: Replica, entry: Entry, data: Data, n: int) -> list[AuditOperation]:
     """Describe each operation in a log entry that changes data, with the reason if invalid."""
-    data = data_of(entry)
     ledger = replica.entry_store.ledger
-    assert data is not None
+    fold = replica.entry_store.fold
     is_valid = replica.table.should_apply(n)
     origins = replica.store.authorization_origins()
     authority = (
@@ -400,7 +405,7 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     )
     operations: list[AuditOperation] = []
     for index in range(len(data.ops)):
-        if entry.is_blanked and is_padding(data.ops[index]):
+        if (entry.is_blanked or data.keys is not None) and is_padding(data.ops[index]):
             continue
         op = parse_op(data, index)
         if op is None:
@@ -427,6 +432,8 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
             )
             if validation.verdict is not Verdict.COUNTS:
                 reason = describe_rejection(validation.reason)
+            elif data.keys is not None and fold.box_verdict(data, index) is not True:
+                reason = "it is encrypted for other readers than those of its item"
         exists = replica.store.exists(op.node)
         operations.append(
             {

@@ -15,14 +15,18 @@ from pathlib import Path
 from typing import Final, Literal, NotRequired, TypedDict
 
 import trio
+from attrs import evolve
 
-from capability.entry import LANE_DATA
+from capability.boxes import decode_encrypted
+from capability.data_body import is_padding
+from capability.disclosure import subkey_of
+from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey, WorknodeId
-from capability.verifier import data_of
 from mesh.core.errors import Conflict, Precondition, StorageError
 from mesh.features.access.history import Change
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
 from mesh.worknode.lookup.names import WorknodeRef
 from mesh.worknode.syntax.text import iso
@@ -58,6 +62,15 @@ class AuditEntry(TypedDict):
     did: list[AuditOperation]
     #: Present if a pruning removed operations or text, so that the keeper vouches for the body.
     blanked: NotRequired[bool]
+    #: Present if it has encrypted operations that this node cannot read.
+    unread: NotRequired[bool]
+
+
+def as_signed(entry_store: EntryStore, n: int) -> Entry:
+    """Return entry *n*. If a pruning has only encrypted it, that has its signed plain body."""
+    entry = entry_store.read(n)
+    body = entry_store.plain_body(entry)
+    return entry if body is None else evolve(entry, body=body, is_blanked=False)
 
 
 async def write_export(
@@ -95,19 +108,31 @@ async def write_export(
         ],
         "births": _origins(replica, requested),
         "entries": [
-            {
-                "entry": replica.entry_store.read(n).encode().hex(),
-                "counts": row["counts"],
-                "reason": row["reason"],
-                "operations": [operation["counts"] for operation in row["did"]],
-                **({"blanked": True} if "blanked" in row else {}),
-            }
-            for n, row in zip(requested, rows, strict=True)
+            _exported(replica.entry_store, n, row) for n, row in zip(requested, rows, strict=True)
         ],
     }
     if (pruning := replica.entry_store.ledger.pruning) is not None:
         document["pruning"] = pruning.encode().hex()
     await trio.to_thread.run_sync(_write, target, json.dumps(document, indent=1))
+
+
+def _exported(entry_store: EntryStore, n: int, row: AuditEntry) -> dict[str, object]:
+    entry = as_signed(entry_store, n)
+    exported: dict[str, object] = {
+        "entry": entry.encode().hex(),
+        "counts": row["counts"],
+        "reason": row["reason"],
+        "operations": [operation["counts"] for operation in row["did"]],
+    }
+    if "blanked" in row:
+        exported["blanked"] = True
+    data = entry_store.data_of(entry)
+    if data is not None and data.keys is not None:
+        boxes = decode_encrypted(entry.body).with_firsts()
+        opened = ((box, data.keys[first]) for first, box in boxes)
+        exported["keys"] = [key and subkey_of(box, key).hex() for box, key in opened]
+        exported["indexes"] = [at for at, op in enumerate(data.ops) if not is_padding(op)]
+    return exported
 
 
 async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[bytes]:
@@ -165,7 +190,7 @@ def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]
             worknode_id = origin.parent
 
     for n in requested:
-        for touched in touched_by(data_of(replica.entry_store.read(n))):
+        for touched in touched_by(replica.entry_store.data_at(n)):
             for worknode_id in path(touched):
                 origin = births[worknode_id]
                 origins[worknode_id] = [

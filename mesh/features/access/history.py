@@ -14,7 +14,6 @@ from capability.errors import FormError
 from capability.ids import TRASH, WorknodeId, session_id
 from capability.ops import Op
 from capability.verdict import Reason, Verdict
-from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.features.agents.registry import session_label
@@ -117,7 +116,7 @@ def _rows_of(
 ) -> list[HistoryRow]:
     """Return a history row for each operation in log entry *n* that changes the given item."""
     entry = replica.entry_store.read(n)
-    data = data_of(entry)
+    data = replica.entry_store.data_of(entry)
     if data is None:
         return []
     is_valid = Verdict(replica.table.verdicts[n]) is Verdict.COUNTS

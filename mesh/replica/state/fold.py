@@ -176,18 +176,18 @@ class Fold:
         return [
             op.node
             for index, op in creates
-            if op and isinstance(op.payload, Create) and self._box_verdict(data, index) is True
+            if op and isinstance(op.payload, Create) and self.box_verdict(data, index) is True
         ]
 
     def _is_in_its_box(self, n: int, data: Data, index: int) -> bool:
         """Whether all readers of an operation's item open its box. If that is unknown, queue it."""
-        verdict = self._box_verdict(data, index)
+        verdict = self.box_verdict(data, index)
         if isinstance(verdict, bool):
             return verdict
         self.waiting.setdefault(verdict, {})[(n, index)] = None
         return False
 
-    def _box_verdict(self, data: Data, index: int) -> bool | WorknodeId:
+    def box_verdict(self, data: Data, index: int) -> bool | WorknodeId:
         """Return whether an operation is in a right box, or the item whose origin that needs."""
         op = parse_op(data, index)
         key = data.keys[index] if data.keys else None
