@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from capability.authority import Authority
-from capability.bodies import MEMBER
+from capability.bodies import JOIN, MEMBER
 from capability.ids import NodeKey, WorknodeId, worknode_id
 from capability.ledger import Ledger
 from capability.limits import NEVER_MS
@@ -79,6 +79,18 @@ class Readers:
 
     def reads_all(self, member: NodeKey, wall_ms: int) -> bool:
         return self.ledger.links.root.scopes[0] in self.of(member, wall_ms)
+
+    def stays_restricted(self, member: NodeKey, wall_ms: int) -> bool:
+        """
+        Whether a new grant to *member* should open only its own scopes.
+
+        That holds for one that was invited so, even while another grant lets it read everything.
+        """
+        held = (grant for _, grant in self.ledger.grants_to(member))
+        restricted = [grant for grant in held if grant.akind == MEMBER and grant.is_restricted]
+        if any(grant.parent is not None and grant.parent.akind == JOIN for grant in restricted):
+            return True
+        return bool(restricted) and not self.reads_all(member, wall_ms)
 
     def _subtrees(self, member: NodeKey, wall_ms: int) -> Subtrees:
         ledger = self.ledger

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sys
 import time
+from functools import partial
 from typing import Any, Final
 
 import trio
 
 from cli.app import App
+from cli.commands.cluster import show_conversion
+from cli.output.cluster import reading
 from cli.output.render import one_line
 from cli.parsing.from_spec import handwritten
 from mesh.core.errors import LocalError, Unavailable
@@ -114,6 +117,15 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
             )
     app.progress("waiting for confirmation on the other machine")
     arguments = {**args, "who": data["name"], "code": data["code"]}
-    done = app.call(operation.name, arguments, timeout_s=CONFIRM_S_MAX + _SLACK_S, is_write=True)
+    done = app.call(
+        operation.name,
+        arguments,
+        timeout_s=CONFIRM_S_MAX + _SLACK_S,
+        is_write=True,
+        on_item=partial(show_conversion, app),
+    )
     app.done(done, f"✓ admitted {one_line(done['name'])}")
+    if not app.is_json and (args.get("under") is not None or done.get("ancestors")):
+        for line in reading(done):
+            app.note(line)
     return 0

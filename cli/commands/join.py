@@ -25,6 +25,7 @@ from cli.commands.up_down import (
 )
 from cli.output import reach
 from cli.output.cluster import join_progress
+from cli.output.render import one_line
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType, read_text
 from mesh.api import joining
@@ -41,6 +42,7 @@ from mesh.core.errors import (
 )
 from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB, relays_in
+from mesh.core.status_texts import KEY_REMEDY
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
@@ -317,9 +319,10 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
     while True:
         status = app.call("status")
         has_answer |= any(peer["state"] == "connected" for peer in status["peers"])
-        if status["member"] and any(peer["in_sync"] for peer in status["peers"]):
+        has_log = status["member"] and any(peer["in_sync"] for peer in status["peers"])
+        if has_log and not status.get("key_wait"):
             keys = ("mesh_id", "node_id", "entries", "worknodes", "state_hash")
-            return {key: status[key] for key in keys}
+            return {key: status[key] for key in keys} | {"reads": status.get("reads", ["/"])}
         waited_s = time.monotonic() - began_s
         raise_refusal(status, waited_s)
         if waited_s >= timeout_s:
@@ -331,6 +334,8 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
 
 def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool) -> MeshError:
     hint = "the node keeps trying in the background: see `mesh status`"
+    if has_answer and (wait := status.get("key_wait")):
+        return Unavailable(wait, hint=f"{KEY_REMEDY}. Until then {hint}")
     if has_answer:
         return Unavailable(f"the first copy is not complete after {timeout_s:g} s", hint=hint)
     why = next(reach.tunnel_problems(status), None) or reach.why_unreachable(status)
@@ -351,10 +356,14 @@ def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool
 
 
 def _welcome(data: dict[str, Any]) -> str:
+    # A restricted member's state differs from the others', so its hash would only mislead.
+    state = f"state {data['state_hash'][:16]}"
+    if data["reads"] != ["/"]:
+        state = f"reads {one_line(', '.join(data['reads']))}"
     return (
         f"✓ joined mesh {data['mesh_id'][:8]} as node {data['node_id'][:8]}: "
         f"{data['worknodes']} items, {data['entries']} entries\n"
-        f"  state {data['state_hash'][:16]}, in sync with a member"
+        f"  {state}, in sync with a member"
     )
 
 

@@ -21,6 +21,7 @@ from mesh.core.status_texts import (
     CLOSED_BY_PEER,
     COPY_RUNS_THERE,
     DIVERGED,
+    KEY_REMEDY,
     LOG_ENDED,
     NOT_A_MEMBER_CODE,
     RECOVERING,
@@ -81,7 +82,9 @@ def check_node(status: Mapping[str, Any]) -> Iterator[Finding]:
     """Yield `mesh doctor` results on this node's log, disk, membership and signing key."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
-    if blocked.startswith(RECOVERING):
+    if (key_wait := status.get("key_wait")) and blocked in {"", key_wait}:
+        blocked, remedy = key_wait, KEY_REMEDY
+    elif blocked.startswith(RECOVERING):
         remedy = f"start them (mesh up --peer); {_IF_PEERS_GONE}"
     elif blocked.startswith((DIVERGED, LOG_ENDED)):
         remedy = REKEY

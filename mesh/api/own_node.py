@@ -31,6 +31,7 @@ from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB, read_relays
+from mesh.core.status_texts import KEY_REMEDY
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CONTACT_S_MAX, catch_up, receive_log
@@ -383,9 +384,12 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
     began_s = trio.current_time()
     while True:
         status: dict[str, Any] = node.status()
-        if status["member"] and any(sync.has_caught_up for sync in node.link_syncs()):
+        has_log = status["member"] and any(sync.has_caught_up for sync in node.link_syncs())
+        if has_log and not status["key_wait"]:
             return
         waited_s = trio.current_time() - began_s
+        if has_log and waited_s >= timeout_s:
+            raise Unavailable(status["key_wait"], hint=KEY_REMEDY)
         try:
             joining.raise_refusal(status, waited_s)
         except Denied as error:

@@ -28,6 +28,7 @@ TICKET_REUSED_REMEDY: Final = (
     "their tasks are offered again; if such a machine still exists, run `mesh doctor` there. For "
     "machines that share a ticket, use: mesh invite --reusable"
 )
+KEY_REMEDY: Final = "connect to a member that reads the whole mesh, such as the founder"
 #: The goodbye reason of a clean shutdown. Peers of every release recognise it by this text.
 NODE_STOPS: Final = "the node stops"
 #: The goodbye reason of a new member, before it starts its node.

@@ -20,7 +20,7 @@ from capability.errors import CapabilityError
 from capability.ids import WorknodeId
 from capability.keys import SEED_BYTES, SeedSigner
 from capability.limits import CHAIN_DEPTH_MAX, TICKET_ADDRESSES_MAX
-from capability.permissions import DELEGATE, EXECUTE
+from capability.permissions import DELEGATE, EXECUTE, READ
 from capability.ticket import Ticket, reusable_audience
 from crdt.classes import define, field
 from mesh.channel import Channel
@@ -51,7 +51,7 @@ def delegable(node: Node, perms: int, scopes: Sequence[WorknodeId]) -> int:
     """Return *perms*, without EXECUTE unless this node may delegate it. No task needs that bit."""
     replica = node.replica
     has_all = any(
-        may_issue(own, perms) and scopes_under(own, scopes, replica.store) is not None
+        may_issue(own, perms & ~READ) and scopes_under(own, scopes, replica.store) is not None
         for own in replica.writer.session_grants.candidates(b"", node.now())
     )
     return perms if has_all else perms & ~EXECUTE

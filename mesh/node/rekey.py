@@ -16,18 +16,23 @@ import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
 
+from capability.bodies import Grant, decode_grant
 from capability.data_body import Data
+from capability.entry import decode_entry
+from capability.errors import CapabilityError
 from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner
 from capability.ops import NS_SELF, Claim, Register, Release, Result
+from capability.permissions import READ
 from capability.ticket import Ticket
 from crdt.classes import frozen
 from crdt.codec import encode
+from crdt.errors import CodecError
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta, Record
 from mesh.core.sessions import read_process
 from mesh.node.repair import read_files, refuse_unusable, verified_salvage, write_database
-from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
+from mesh.node.setup import META_TICKET_PEERS, read_chain, read_ticket, refuse_expired
 from mesh.node.swap import (
     install_replacement,
     new_database,
@@ -44,12 +49,18 @@ from mesh.replica.repair.recovery import (
 )
 from mesh.replica.repair.rekey import RetiredKeyData
 from mesh.replica.repair.rekeyed_rows import parsed_operations
-from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, member_records
+from mesh.replica.write.genesis import (
+    META_JOIN_CHAIN,
+    META_JOIN_SEED,
+    META_NAME,
+    member_grant,
+    member_records,
+)
 from mesh.storage import Home, local_agents
 from mesh.storage.keyfile import create_key
 from mesh.storage.salvage import Salvage
 from mesh.storage.schema import repair_marker, storage_error
-from mesh.worknode.syntax.text import to_json
+from mesh.worknode.syntax.text import id_text, to_json
 from mesh.worknode.system.node_profile import AGENT_PROCESS, AGENT_SESSION
 
 
@@ -107,6 +118,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
     refuse_unusable(home)
     salvaged = read_files(home.database_path)
     mesh_id = _checked_mesh_id(home, salvaged, ticket)
+    _keep_restricted(salvaged.meta.get(META_JOIN_CHAIN), facts.grant)
     old = SeedSigner(home.seed())
     retired = RetiredKeyData.of(
         verified_salvage(salvaged, mesh_id, is_damaged=True),
@@ -166,6 +178,20 @@ def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
             hint="ask a member for a new ticket: mesh invite",
         )
     return mesh_id
+
+
+def _keep_restricted(chain: bytes | None, offered: Grant) -> None:
+    """Refuse a ticket that would make a restricted member a full reader unnoticed."""
+    try:
+        own = decode_grant(decode_entry(read_chain(chain)[-1]).body)
+    except CapabilityError, CodecError, IndexError:
+        return  # This is the founder, or the chain is damaged.
+    if offered.perms & READ and not own.perms & READ:
+        raise Precondition(
+            "this node reads only one subtree, but the ticket would let it read the whole mesh",
+            hint="ask a member to revoke that ticket, and for another: mesh invite --under "
+            + id_text(own.scopes[0].id),
+        )
 
 
 def _metas(records: Iterable[Record]) -> dict[str, bytes]:

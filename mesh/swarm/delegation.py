@@ -6,7 +6,8 @@ request is the helper's signed heartbeat, which reports idle agents: a node that
 own subtree has no place in the log where all delegators would look. Every node that may delegate
 runs `Delegation`; they take turns, so that normally one grant is issued. Two do no harm.
 
-A helper never receives a permission that it lacks at home, or a grant that outlasts its own.
+A helper never receives a permission that it lacks at home, or a grant that outlasts its own. Nor
+does it come to read more: a restricted member helps only in a swarm that it may read already.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from capability.authority import Authority
-from capability.bodies import MEMBER
+from capability.bodies import MEMBER, READS_SCOPES
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.limits import NEVER_MS
@@ -91,16 +92,15 @@ class Permissions:
     wall_ms: int
 
     def of(self, member: NodeKey) -> Iterator[Authority]:
-        """Yield the grants that *member* can use now, except those with caveats."""
+        """Yield the grants that *member* can use now, except those with caveats on writing."""
         ledger = self.ledger
         if ledger.is_current_root(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
         for leaf, authority in ledger.grants_to(member):
-            is_plain = (
-                authority.akind == MEMBER and not authority.caveats and authority.denied is None
-            )
+            is_plain = authority.denied is None and {*authority.caveats} <= {READS_SCOPES}
             if (
                 is_plain
+                and authority.akind == MEMBER
                 and authority.nbf_ms <= self.wall_ms < authority.exp_ms
                 and not ledger.cuts_of(leaf)
             ):
@@ -115,6 +115,17 @@ class Permissions:
             if not perms & ~authority.perms
             and origins.missing_ancestor(node, frozenset(authority.scopes))[0]
         ]
+
+    def reads(self, member: NodeKey, swarm: WorknodeId) -> bool:
+        """Whether *member* may read *swarm*, and not just as its helper."""
+        if not self.ledger.links.has_restricted:
+            return True
+        origins = self.store.authorization_origins()
+        return any(
+            grant.perms & READ or (grant.reads and origins.is_within(swarm, grant.scopes))
+            for grant in self.of(member)
+            if not is_helper_grant(grant)
+        )
 
     def own_grant(self, member: NodeKey) -> Authority | None:
         """Return the longest-lasting grant that lets the member claim tasks, not as a helper."""
@@ -139,10 +150,12 @@ class Permissions:
         own_grant = self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
             return None
+        if not self.reads(helper, swarm):
+            return None
         perms = HELPER_PERMS & own_grant.perms
         eligible = [
             authority
-            for authority in self.on(delegator, swarm, perms | DELEGATE)
+            for authority in self.on(delegator, swarm, perms & ~READ | DELEGATE)
             if _has_depth(authority)
         ]
         issuer = min(eligible, key=lambda authority: authority.rank, default=None)
@@ -268,5 +281,6 @@ class Delegation:
             swarm = authority.scopes[0]
             # After an opt-out the helper may finish its tasks: it could not even release them.
             has_ended = permissions.opt_in(swarm) is None and not self._is_working(helper, swarm)
-            if has_ended or permissions.own_grant(helper) is None:
+            is_fit = permissions.own_grant(helper) is not None and permissions.reads(helper, swarm)
+            if has_ended or not is_fit:
                 yield HelperRevocation(helper, swarm, authority.leaf)

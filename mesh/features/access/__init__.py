@@ -9,6 +9,7 @@ it: later entries stay stored but become invalid, unless a member higher in the 
 Permissions:
 
 - `roles` defines roles, grants them to members, and restricts an agent to one.
+- `reading` says what a member reads, and whether that can be restricted to a subtree.
 - `revocation` has `mesh revoke` and `mesh adopt`, and reports which entries each affects.
 - `removal` finds everyone who has joined through a member, and who stays after a revocation.
 - `recovery_code` revokes what a replaced founder has given.

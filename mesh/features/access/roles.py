@@ -13,7 +13,8 @@ from capability.limits import CHAIN_DEPTH_MAX, LABEL_BYTES_MAX, NEVER_MS
 from capability.ops import NS_CONFIG
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.agents.principals import node_of
+from mesh.features.access.reading import require_border, restricted
+from mesh.features.agents.principals import Target, node_of
 from mesh.node.invitations import delegable
 from mesh.operations.args import GrantArgs, RestrictArgs, RoleArgs, RolesArgs
 from mesh.operations.context import Context
@@ -21,7 +22,7 @@ from mesh.replica.write.grants import LABEL_CHARACTERS
 from mesh.worknode.lookup.names import WorknodeRef, reference
 from mesh.worknode.syntax.fuzzy_match import as_choice
 from mesh.worknode.syntax.text import iso, parse_duration
-from mesh.worknode.system.node_profile import MemberRef
+from mesh.worknode.system.node_profile import MemberRef, own_scope
 from mesh.worknode.system.roles import ROLE_PREFIX, Role, RoleView, role_of, roles_of, view_of
 
 #: Default permissions and lifetime of a grant for one item, when no role is named.
@@ -70,7 +71,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     if not perms & permissions.READ:
         raise UsageError(
             "a role must include the `read` permission",
-            hint="add `read` to --allow; every member stores all data, so reading cannot be denied",
+            hint="add `read` to --allow; to limit what a member reads, use `mesh invite --under`",
         )
     description = (
         args["about"] if args["about"] is not None else (existing.help if existing else "")
@@ -111,27 +112,42 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
     return view_of(evolve(requested, perms=requested.perms & available))
 
 
+def _grantee(context: Context, name: str) -> Target:
+    member = node_of(context, name)
+    if not member.grants:
+        raise Precondition(
+            f"{member.name} created this mesh and already has every permission"
+            if member.node in context.node.replica.entry_store.ledger.links.roots
+            else f"cannot grant permissions to {member.name}: it is no longer a member",
+            hint="to admit a node, use `mesh invite`",
+        )
+    return member
+
+
 async def grant(context: Context, args: GrantArgs) -> GrantResult:
     await context.node.settled()
     node = context.node
     replica = context.node.replica
-    member = node_of(context, args["who"])
+    member = _grantee(context, args["who"])
     assert member.node is not None
-    if not member.grants:
-        raise Precondition(
-            f"{member.name} created this mesh and already has every permission"
-            if member.node in replica.entry_store.ledger.links.roots
-            else f"cannot grant permissions to {member.name}: it is no longer a member",
-            hint="to admit a node, use `mesh invite`",
-        )
     if not args["on"] and not args["role"]:
         raise UsageError(
             "the grant needs an item or a role, to define what it allows",
             hint="name an item, such as a task, to give access to it, or use --role for the mesh",
         )
+    is_restricted = replica.entry_store.readers.stays_restricted(member.node, node.now().wall_ms)
     scope = context.subtree(args["on"])
+    if is_restricted and not args["on"]:
+        scope = own_scope(replica.store, member.node)
     requested = role_of(replica.store, args["role"]) if args["role"] else None
     perms = TASK_PERMS if requested is None else delegable(node, requested.perms, (scope,))
+    allows = [name.lower() for name in permissions.names(perms)]
+    caveats = requested.caveats if requested else ()
+    if is_restricted and scope == replica.store.root:
+        context.warn(f"{member.name} can now read the whole mesh, with its history")
+    elif is_restricted:
+        require_border(replica, scope, otherwise="grant / to let the member read the whole mesh")
+        perms, caveats = restricted(perms, caveats)
     ttl = args["ttl"] or (TASK_TTL if requested is None else "")
     exp_ms = node.now().wall_ms + 1_000 * parse_duration(ttl) if ttl else NEVER_MS
     grant_id = await node.issue_grant(
@@ -141,7 +157,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
         perms=perms,
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=exp_ms,
-        caveats=requested.caveats if requested else (),
+        caveats=caveats,
         label=replica.label(member.node),
     )
     assert isinstance(grant_id, bytes)
@@ -153,7 +169,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
         "node_id": member.node.hex(),
         "worknode": reference(replica, scope),
         "role": None if requested is None else requested.name,
-        "allows": [name.lower() for name in permissions.names(perms)],
+        "allows": allows,
         "expires_at": iso(body.exp_ms) if body.exp_ms < NEVER_MS else None,
         "grant": grant_id.hex(),
     }

@@ -6,10 +6,12 @@ from collections.abc import Callable
 
 from capability.bodies import CAVEAT_FIELDS, CAVEAT_OPS
 from capability.ids import NodeKey, WorknodeId, session_id
+from capability.permissions import CLAIM
 from mesh.core import sessions
 from mesh.core.errors import Denied, Precondition
 from mesh.operations.context import Context
 from mesh.replica.rights import may_read
+from mesh.replica.write.borders import strayed
 from mesh.replica.write.grants import revoked_by
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.worknode.lookup.names import path_of
@@ -30,6 +32,12 @@ def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bo
     if replica.store.root in scopes:
         return lambda _: True
     births = replica.store.authorization_origins()
+    entry_store = replica.entry_store
+    if perms & CLAIM and entry_store.ledger.links.has_restricted and (gone := strayed(entry_store)):
+        # This node cannot see the pauses, gates and limits of their new place.
+        return lambda it: (
+            births.missing_ancestor(it, scopes)[0] and not births.missing_ancestor(it, gone)[0]
+        )
     return lambda worknode_id: bool(scopes) and births.missing_ancestor(worknode_id, scopes)[0]
 
 

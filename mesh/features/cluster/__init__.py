@@ -7,6 +7,7 @@ members must have its writes and files.
 
 - `handlers` issues tickets (`mesh invite`). It also has the operations `status`, `peers`, `sync`,
   `forget`, `network` and `down`.
+- `restriction` checks that a ticket can restrict reading, and encrypts the mesh for the first.
 - `approve` delivers a ticket over the local network, after two people have compared a code.
 - `leave` waits until other members have this node's writes and files. It also has `mesh rename`.
 - `handover` makes a node that is about to vanish wait until a permanent member has its work.

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition
-from mesh.features.cluster.handlers import invite
+from mesh.features.cluster.handlers import invite, invited_subtree
+from mesh.features.cluster.restriction import restricts
 from mesh.node.pairing import PairingOffer
 from mesh.operations.args import ApproveArgs, InviteArgs
 from mesh.operations.context import Context
@@ -23,6 +24,10 @@ class ApproveResult(TypedDict):
     address: str | None
     code: str
     done: bool
+    #: Once it is admitted: as in the result of `mesh invite`.
+    reads: NotRequired[list[str]]
+    ancestors: NotRequired[list[str]]
+    converted: NotRequired[bool]
 
 
 async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
@@ -33,6 +38,8 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
             "the node is not running, so it cannot receive join requests", hint="start it: mesh up"
         )
     if not args["code"]:
+        # Refuse before two people have compared the code.
+        restricts(context, invited_subtree(context, args["under"]), wants_all=args["reads_all"])
         if offered is not None:
             node.offered = None
             await offered.end()
@@ -60,24 +67,34 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
                 "been intercepted",
                 hint="it was not admitted; try again, or send it a ticket from `mesh invite`",
             )
-        invitation = await invite(
-            context,
-            InviteArgs(
-                role=args["role"],
-                under=args["under"],
-                ttl=_TTL,
-                lasts=None,
-                from_run=False,
-                uses=1,
-                no_address=False,
-                ephemeral=False,
-                reusable=False,
-            ),
-        )
+        invitation = await invite(context, _invitation_for(args))
         await offered.admit(invitation["ticket"])
     finally:
         await offered.end()
-    return {"name": offered.name, "address": None, "code": offered.code, "done": True}
+    return {
+        "name": offered.name,
+        "address": None,
+        "code": offered.code,
+        "done": True,
+        "reads": invitation["reads"],
+        "ancestors": invitation["ancestors"],
+        "converted": invitation["converted"],
+    }
+
+
+def _invitation_for(args: ApproveArgs) -> InviteArgs:
+    return InviteArgs(
+        role=args["role"],
+        under=args["under"],
+        reads_all=args["reads_all"],
+        ttl=_TTL,
+        lasts=None,
+        from_run=False,
+        uses=1,
+        no_address=False,
+        ephemeral=False,
+        reusable=False,
+    )
 
 
 def _digits(code: str) -> str:

@@ -10,7 +10,7 @@ import trio
 
 from capability.entry import LANE_DATA
 from capability.errors import FormError
-from capability.ids import NodeKey
+from capability.ids import NodeKey, WorknodeId
 from capability.limits import NEVER_MS
 from capability.ticket import decode_ticket
 from crdt.codec import decode
@@ -20,6 +20,7 @@ from mesh.core.inputs import Address
 from mesh.core.relays import read_relays, without_tokens
 from mesh.core.workers import is_job_session
 from mesh.engine.wire import read_address
+from mesh.features.access.reading import origin_path, restricted, subtrees_read_by
 from mesh.features.access.reusable_tickets import (
     TicketView,
     other_admitters,
@@ -30,11 +31,13 @@ from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.agents.principals import member_refs
 from mesh.features.agents.registry import local_agent
 from mesh.features.cluster.parting import leave_shared_swarms
+from mesh.features.cluster.restriction import encrypt_mesh, restricts
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import down_peers, resolve_writes
 from mesh.features.policy.protected_effects import require_may_invite
+from mesh.features.pruning import conversion
 from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.reporting.problems.majorities import MajorityView, majority_views
 from mesh.features.reporting.problems.undone_writes import undone_writes
@@ -94,6 +97,10 @@ class StatusResult(NodeStatus):
     majorities: NotRequired[list[MajorityView]]
     #: The file with the recovery code, while it is in the home and another member could use it.
     recovery_code_file: NotRequired[str | None]
+    #: The subtrees that this node reads; `/` if it reads everything.
+    reads: NotRequired[list[str]]
+    #: Late plain entries, which reach restricted members once the keeper has encrypted them.
+    unencrypted: NotRequired[int]
 
 
 class SyncResult(TypedDict):
@@ -116,6 +123,12 @@ class InviteResult(TypedDict):
     expires_at: str
     role: str
     addresses: list[str]
+    #: The subtree that the member reads; `/` if it reads everything.
+    reads: list[str]
+    #: The items above that subtree, whose own fields and plans it reads too.
+    ancestors: list[str]
+    #: Whether this invitation has encrypted the mesh.
+    converted: bool
     #: When the membership ends, if it does.
     member_until: NotRequired[str]
     id: NotRequired[str]
@@ -143,10 +156,16 @@ class DownResult(TypedDict):
 
 def status_of(context: Context) -> NodeStatus:
     """Return the node's status report, with the network details blanked if it is not running."""
-    report = node_status(context.node)
+    report = _with_reads(context, node_status(context.node))
     if not context.is_running:
         report.update({"running": False, "listen": [], "peers": [], "mdns": "off"})
         report["clock"]["skew_ms"] = None
+    return report
+
+
+def _with_reads(context: Context, report: NodeStatus) -> NodeStatus:
+    for peer in report["peers"]:
+        peer["reads"] = subtrees_read_by(context, NodeKey(bytes.fromhex(peer["node_id"])))
     return report
 
 
@@ -167,6 +186,8 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "pruning": pruning_status(context),
         "majorities": majority_views(context),
         "recovery_code_file": _recovery_code_file(context),
+        "reads": subtrees_read_by(context, context.node.node_key),
+        "unencrypted": conversion.unsealed(context.node.replica),
     }
 
 
@@ -208,7 +229,7 @@ async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
             await context.node.sync_now()
             while not _is_in_sync(_connected(context)):  # noqa: ASYNC110 - no event tells of it
                 await trio.sleep(SYNC_POLL_S)
-    statuses = node_status(context.node)["peers"]
+    statuses = _with_reads(context, node_status(context.node))["peers"]
     if not context.is_running:
         for peer in statuses:
             peer.update({"state": "unknown", "rtt_ms": None, "in_sync": None, "last_heard_s": None})
@@ -318,16 +339,29 @@ def _end_ms(context: Context, option: str, duration: str) -> int:
     return min(NEVER_MS, context.node.now().wall_ms + 1_000 * seconds)
 
 
+def invited_subtree(context: Context, name: str | None) -> WorknodeId:
+    """Return the subtree of a ticket. A node that has only one subtree invites to that."""
+    node = context.node
+    replica = node.replica
+    if name is not None or not is_restricted(replica.store, node.node_key):
+        return context.subtree(name)
+    under = own_scope(replica.store, node.node_key)
+    context.warn(f"the ticket is for this node's own subtree, {path_of(replica, under)}")
+    return under
+
+
+def _ends_ms(context: Context, args: InviteArgs) -> tuple[int, int]:
+    """Return when the ticket expires, and when the membership does."""
+    until_ms = NEVER_MS if args["lasts"] is None else _end_ms(context, "lasts", args["lasts"])
+    return min(until_ms, _end_ms(context, "ttl", args["ttl"])), until_ms
+
+
 async def invite(context: Context, args: InviteArgs) -> InviteResult:
     require_may_invite(context)
     node = context.node
     replica = node.replica
-    under = context.subtree(args["under"])
-    if args["under"] is None and is_restricted(replica.store, node.node_key):
-        under = own_scope(replica.store, node.node_key)
-        context.warn(f"the ticket is for this node's own subtree, {path_of(replica, under)}")
-    until_ms = NEVER_MS if args["lasts"] is None else _end_ms(context, "lasts", args["lasts"])
-    exp_ms = min(until_ms, _end_ms(context, "ttl", args["ttl"]))
+    under = invited_subtree(context, args["under"])
+    exp_ms, until_ms = _ends_ms(context, args)
     role = role_of(replica.store, args["role"])
     is_reusable = args["reusable"]
     if is_reusable and args["uses"] != 1:
@@ -337,7 +371,17 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         )
     addresses = () if args["no_address"] else _addresses(context)
     label = ephemeral_label(role.name) if args["ephemeral"] else role.name
-    terms = Terms((under,), role.perms, label, exp_ms, until_ms, role.caveats)
+    perms, caveats = role.perms, role.caveats
+    reads = ["/"]
+    is_converted = False
+    if restricts(context, under, wants_all=args["reads_all"]):
+        perms, caveats = restricted(perms, caveats)
+        above = (replica.store.root, *origin_path(replica.store, under))
+        reads = [path_of(replica, item) for item in above]
+        if is_converted := await encrypt_mesh(context):
+            # That may have taken minutes.
+            exp_ms, until_ms = _ends_ms(context, args)
+    terms = Terms((under,), perms, label, exp_ms, until_ms, caveats)
     tickets = [
         await issue_ticket(node, terms, addresses, is_reusable=is_reusable)
         for _ in range(args["uses"])
@@ -351,8 +395,17 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         "expires_at": iso(exp_ms),
         "role": role.name,
         "addresses": [without_tokens(text_of(address)) for address in addresses],
+        "reads": reads[-1:],
+        "ancestors": reads[:-1],
+        "converted": is_converted,
     }
-    grant = decode_ticket(tickets[0]).grant
+    return await _with_record(context, result)
+
+
+async def _with_record(context: Context, result: InviteResult) -> InviteResult:
+    """Add what the grant of the ticket says."""
+    node = context.node
+    grant = decode_ticket(result["ticket"]).grant
     act = node.replica.entry_store.ledger.links.acts[grant]
     # The inviter's own grant may end earlier.
     if act.grant is not None and act.grant.exp_ms < NEVER_MS:

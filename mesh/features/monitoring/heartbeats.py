@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, TypedDict
 
 from capability.ids import NodeKey
+from mesh.features.access.reading import subtrees_read_by
 from mesh.features.monitoring.peer_down import has_stopped
 from mesh.operations.args import HeartbeatsArgs
 from mesh.operations.context import Context
@@ -24,6 +25,7 @@ class Heartbeat(TypedDict):
     last_heard_s: float | None
     alive: bool
     absence: Literal["stopped", "removed"] | None
+    reads: list[str]
 
 
 async def heartbeats(context: Context, _: HeartbeatsArgs) -> list[Heartbeat]:
@@ -47,6 +49,7 @@ async def heartbeats(context: Context, _: HeartbeatsArgs) -> list[Heartbeat]:
             "last_heard_s": beats.last_heard_s(author, now),
             "alive": author in alive,
             "absence": absence(author),
+            "reads": subtrees_read_by(context, author),
         }
         for author in sorted(beats.heard)
         if (beat := beats.last_beat(author)) is not None

@@ -24,6 +24,8 @@ class PeerStatus(MemberRef):
     refused: NotRequired[bool]
     #: The peer's clock minus this node's.
     skew_ms: NotRequired[int]
+    #: The subtrees that the peer reads; `/` if it reads everything.
+    reads: NotRequired[list[str]]
 
 
 class ClockStatus(TypedDict):
@@ -101,6 +103,8 @@ class NodeStatus(TypedDict):
     outdated: list[MemberRef]
     requests: NotRequired[list[JoinRequestStatus]]
     provisional: NotRequired[bool | None]
+    #: Why this node waits for a key; empty if it does not.
+    key_wait: NotRequired[str]
     #: Why this node was revoked; empty if it was not.
     revoked: NotRequired[str]
     revocations: NotRequired[list[RevocationStatus]]

@@ -281,17 +281,21 @@ _APPROVE: Final = Operation(
         Argument(
             "under",
             value="ITEM",
-            help=(
-                "Limit the new machine to this item and the items below it. Default: everything."
-            ),
+            help="Limit the new machine to this subtree, as `mesh invite --under` does.",
             is_limit=True,
+        ),
+        Argument(
+            "reads_all",
+            "flag",
+            default=False,
+            help="With --under, let the machine read the whole mesh, and limit only its writes.",
         ),
     ),
     has_custom_command=True,
     help="Admit a machine on the local network that is running `mesh join`.",
     text="Both screens show a six-digit code. If the codes match, the connection has not been "
     "intercepted; confirm on both machines to admit the new one.",
-    answer="`name, address, code, done`",
+    answer="`name, address, code, done`; once admitted also `reads, ancestors, converted`",
     needs="DELEGATE",
     errors=(
         (3, "no machine with that name is waiting"),
@@ -310,7 +314,8 @@ _GRANT: Final = Operation(
         Argument(
             "on",
             place="ITEM",
-            help="The subtree that the permissions apply to. Default: everything.",
+            help="The subtree that the permissions apply to, and that the member then reads. "
+            "Default: everything, or a restricted member's own subtree.",
             is_limit=True,
         ),
         Argument(
@@ -340,7 +345,7 @@ _GRANT: Final = Operation(
         (2, "neither an item nor a role was specified"),
         (3, "no such member or item"),
         (4, "the name is ambiguous"),
-        (5, "the node is no longer a member"),
+        (5, "the node is no longer a member, or its reading cannot be restricted to ITEM"),
         (6, "this node may not delegate those permissions"),
     ),
 )

@@ -21,6 +21,7 @@ from capability.bodies import (
     CAVEAT_GRANTS,
     CAVEAT_ISSUE_BEFORE,
     JOIN,
+    READS_SCOPES,
     RUNS_ONLY,
 )
 from capability.ids import NodeKey, WorknodeId
@@ -84,7 +85,7 @@ class Reusable:
         scopes = tuple(scope.id for scope in grant.scopes)
         perms = grant.perms & mask & ~WITHHELD
         before_ms = max(0, min(before_ms, grant.exp_ms))
-        caveats = (RUNS_ONLY,) if RUNS_ONLY in grant.caveats else ()
+        caveats = tuple(it for it in (RUNS_ONLY, READS_SCOPES) if it in grant.caveats)
         return cls(act, Terms(scopes, perms, grant.label, before_ms, grant.exp_ms, caveats))
 
     @property

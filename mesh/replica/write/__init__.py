@@ -8,7 +8,8 @@ write is checked before it is signed, and consecutive writes share an entry.
 them. `writer` applies them to the open `group`, so that the next write sees them, and seals the
 group into one signed entry at the end of the batch. Everything that can fail happens before the
 first change, so a request is atomic. `task_ops` decides whether a session may claim, release or
-finish a task, and `grants` builds the grants of sessions and tickets.
+finish a task, and `grants` builds the grants of sessions and tickets. `borders` refuses the moves
+that would change what a restricted member should read.
 
 Buffered writes take a cheaper path: they are stored as *rows* (`pending`), each in a *slot*,
 coalesced, and sealed later.

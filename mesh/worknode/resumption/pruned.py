@@ -84,7 +84,7 @@ def require_unpruned(store: Store, item: WorknodeId) -> None:
 
 def not_found(store: Store, message: str, hint: str) -> NotFound:
     """Return the error for an unknown item. One without a key leaves no trace when it is pruned."""
-    if store.manifest:
+    if store.manifest and store.manifest.horizon_ms:
         horizon = iso(store.manifest.horizon_ms)
         message += f"; a pruning may have removed it, if it was archived or ended before {horizon}"
     return NotFound(message, hint=hint)

@@ -22,6 +22,8 @@ export async function mesh(address) {
   const workers = background('workers', 'worker_list') ?? [];
   const [agents, own, heartbeats] = await Promise.all([call('agents'), call('status'), call('heartbeats')]);
   const status = { ...own, peers: otherMachines(own.peers, heartbeats) };
+  const machines = [status, ...status.peers];
+  const isRestricted = machines.some((machine) => machine.reads && machine.reads[0] !== '/');
   const totalsOf = (machine) => totals(summary?.machines.find((row) => row.machine === machineName(machine)));
   return [
     viewHeading('Mesh', null, segments('since', PERIODS, since)),
@@ -40,9 +42,9 @@ export async function mesh(address) {
       ]), 'No task is running.'),
       summary && table('Workers', ['Worker', 'Machine', ...TOTALS],
         summary.workers.map((row) => [row.worker, row.machine, ...totals(row)]), 'Nothing ran in this period.'),
-      table('Machines', ['Machine', 'Link', 'Region', ...TOTALS], [status, ...status.peers].map((machine) => {
+      table('Machines', ['Machine', 'Link', 'Region', ...(isRestricted ? ['Reads'] : []), ...TOTALS], machines.map((machine) => {
         const [tone, text] = machine === status ? ['muted', 'This machine'] : linkState(machine);
-        return [machineName(machine), h('span', { class: tone }, text), machine.region, ...totalsOf(machine)];
+        return [machineName(machine), h('span', { class: tone }, text), machine.region, ...(isRestricted ? [reads(machine)] : []), ...totalsOf(machine)];
       })),
       regions.some(({ region }) => region) && table('Regions', ['Region', 'Machines', 'Running', 'Idle', 'Ready tasks', 'Done for others', 'Last heard'],
         regions.map((row) => [
@@ -52,6 +54,8 @@ export async function mesh(address) {
         ]))),
   ];
 }
+
+const reads = ({ reads: paths }) => paths && (paths[0] === '/' ? 'Everything' : paths.join(', ') || 'Nothing');
 
 function totals(row) {
   if (!row) return TOTALS.map(() => null);

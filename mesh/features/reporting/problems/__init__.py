@@ -13,6 +13,7 @@ Problems of machines and of the mesh.
 - `slowed_workers` lists the Python workers that a rate limit has slowed.
 - `suspended_triggers` names the triggers that have stopped firing.
 - `reused_tickets` finds the ordinary tickets with which two machines have joined.
+- `crossed_borders` names the moves across the border of a restricted member's subtree.
 - `undone_writes` names the writes that members who stay have lost to a revocation.
 - `late_machines` finds the machines that have joined with a reusable ticket after its revocation.
 - `revoked_members` finds the revoked members that still have access, or still count as voters.

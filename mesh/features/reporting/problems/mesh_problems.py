@@ -12,6 +12,7 @@ from typing import Final, Literal
 
 from crdt.classes import field, frozen
 from mesh.features.reporting.problems.clocks import wrong_clocks
+from mesh.features.reporting.problems.crossed_borders import crossed_borders
 from mesh.features.reporting.problems.drifting_goals import drifting_goals
 from mesh.features.reporting.problems.late_machines import late_machines
 from mesh.features.reporting.problems.majorities import missing_hosts
@@ -77,6 +78,7 @@ MESH_PROBLEMS: Final = (
     MeshProblem(late_machines, check="tasks"),
     MeshProblem(drifting_goals, check="goals", is_warning=True, topic="goals"),
     MeshProblem(still_members, check="members", is_warning=True),
+    MeshProblem(crossed_borders, check="members", is_warning=True),
     MeshProblem(undone_writes, check=None),
     MeshProblem(wrong_clocks, check="clocks", is_warning=True),
 )

@@ -12,16 +12,19 @@ from typing import Final, TypedDict
 
 import trio
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM, DELEGATE
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.writes import SetRegister
+from mesh.features.agents.principals import member_refs
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.replica.rights import may_read
+from mesh.replica.transient import current_members
 from mesh.swarm.delegation import (
     OPT_IN,
     STAGGER_MS,
@@ -38,6 +41,7 @@ from mesh.worknode.lookup.names import WorknodeRef, ancestors_of, reference, sho
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.record import CLAIMABLE
 from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.node_profile import MemberRef
 
 #: The interval between two steps of the controller.
 STEP_S: Final = 1.0
@@ -55,6 +59,8 @@ class OptIn(TypedDict):
 
     swarm: WorknodeRef
     allowed: bool
+    #: The members that cannot help, since they may not read the swarm.
+    non_readers: list[MemberRef]
 
 
 def permissions_of(node: Node) -> Permissions:
@@ -92,7 +98,17 @@ async def set_opt_in(context: Context, name: str, *, allowed: bool) -> OptIn:
             hint="run this on a node that may invite members",
         )
     await context.submit([SetRegister(swarm, NS_PLAIN, OPT_IN, allowed or None)])
-    return {"swarm": reference(node.replica, swarm), "allowed": allowed}
+    return {
+        "swarm": reference(node.replica, swarm),
+        "allowed": allowed,
+        "non_readers": member_refs(context, _non_readers(node, swarm) if allowed else ()),
+    }
+
+
+def _non_readers(node: Node, swarm: WorknodeId) -> list[NodeKey]:
+    now_ms = node.now().wall_ms
+    members = current_members(node.replica, node.peer_names())
+    return [it for it in members if not may_read(node.replica, it, swarm, now_ms)]
 
 
 def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:

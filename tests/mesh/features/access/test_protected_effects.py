@@ -148,7 +148,7 @@ async def open_stage(folder: Path, caller: str) -> AsyncIterator[Stage]:
         if caller in BUILT_IN_ROLES:
             member = await members.join("bob", role=caller)
         elif caller == "confined member":
-            member = await members.join("bob", role="coordinator", under="/outside")
+            member = await members.join("bob", role="coordinator", under="/outside", reads_all=True)
         elif caller == OUTSIDER:
             member = await members.join("bob", role="worker")
             await anna.do("grant", who="bob", on=OUTSIDE, role="validator")

@@ -220,7 +220,7 @@ async def test_why_names_the_author_of_a_link_who_may_not_write_its_target(tmp_p
         shop, guests = [await anna.new(title, kind="project") for title in ("Shop", "Guests")]
         release, other = await anna.new("Release", under=shop), await anna.new("Other")
         await anna.new("Ours", set={"blocks": other})
-        guest = await mesh.join("guest", role="worker", under=guests)
+        guest = await mesh.join("guest", role="worker", under=guests, reads_all=True)
         await guest.new("Mine", under=guests, set={"blocks": shop})
         await mesh.agree(anna, guest)
         assert (await anna.do("why", node=other))[0]["wait"]["hint"] == ""

@@ -30,7 +30,7 @@ async def test_a_sender_needs_write_on_the_task(tmp_path: Path) -> None:
         }
         strangers = [
             await members.join("eve", role="observer"),
-            await members.join("max", role="worker", under="/outside"),
+            await members.join("max", role="worker", under="/outside", reads_all=True),
             await anna.with_token(under="/outside"),
             await anna.with_token(may=["read"]),
         ]

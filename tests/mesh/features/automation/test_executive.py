@@ -209,7 +209,7 @@ async def test_only_a_reviewing_agent_within_the_budget_is_offered_a_check(shop)
 async def test_members_create_one_check_and_one_that_cannot_pause_leaves_it(tmp_path, clock):
     async with shop_in(tmp_path, clock) as (mesh, shop):
         vera = await mesh.join("vera", role="validation")
-        rita = await mesh.join("rita", role="coordinator", under=shop.project)
+        rita = await mesh.join("rita", role="coordinator", under=shop.project, reads_all=True)
         [check] = await shop.next_hour(rita)
         await run_until_idle(Runner(shop.anna.node))
         await mesh.agree(shop.anna, vera, rita)

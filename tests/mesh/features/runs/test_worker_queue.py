@@ -292,7 +292,7 @@ async def test_a_refusal_ends_with_a_change_above_the_task_or_of_the_worker_s_gr
         nested = await anna.new("nested", kind="project", under=other)
         await fill(anna, other, 100)
         await anna.new("moved", under=nested, priority="4")
-        ben = await mesh.join("ben", role="worker", under=mine)
+        ben = await mesh.join("ben", role="worker", under=mine, reads_all=True)
         assert await title_claimed(ben, "a", under=mine) is None
         assert await title_claimed(ben, "b") is None
 

@@ -142,7 +142,7 @@ async def test_offers_can_be_claimed_and_gated_work_needs_approval(tmp_path, see
             "gate_add", name="t", run="true", on=projects["tested"], where="labels = code"
         )
         await anna.do("gate_add", name="r", human=True, on=projects["read"])
-        ben = await members.join("ben", role="worker", under=projects["tested"])
+        ben = await members.join("ben", role="worker", under=projects["tested"], reads_all=True)
         callers = [(anna, "ada"), (anna, "eve"), (anna, "val"), (ben, "bob")]
         history = History(Random(seed), members, callers, projects)
         for _ in range(8):

@@ -60,7 +60,7 @@ async def regions(folder: Path) -> AsyncIterator[Regions]:
         home = await anna.new("EU", kind="swarm", set=[["region", "eu"]])
         for title in ("one", "two"):
             await anna.new(title, under=swarm)
-        helper = await mesh.join("eve", role="worker", under=home)
+        helper = await mesh.join("eve", role="worker", under=home, reads_all=True)
         helper.node.beats.region = "eu"
         mesh.nursery.start_soon(delegation.serve, anna.node)
         yield Regions(mesh, helper, swarm)

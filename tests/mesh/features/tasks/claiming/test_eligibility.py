@@ -22,7 +22,7 @@ async def test_scoped_member_is_offered_only_its_subtree(tmp_path):
         project = await anna.new("web", kind="project")
         await anna.new("urgent", priority="0")
         await anna.new("inside", under=project)
-        ben = await members.join("ben", role="worker", under=project)
+        ben = await members.join("ben", role="worker", under=project, reads_all=True)
         assert await titles(ben) == ["inside"]
         reasons = {task["title"]: task["reason"] for task in await ben.do("ready", explain=True)}
         assert reasons == {"inside": None, "urgent": "no_permission"}

@@ -1,0 +1,205 @@
+"""
+Texts that a restricted member must never have, and the places in which to look for them.
+
+A *canary* names the operation and the argument that it was given to, so a finding says what leaks.
+"""
+
+import base64
+import json
+import re
+import sqlite3
+import zlib
+from contextlib import closing, suppress
+from contextvars import ContextVar
+
+import mesh
+from capability import boxes, envelopes
+from mesh.channel import Channel, Message
+from mesh.operations.specs import OPERATIONS
+from mesh.testing import Cluster
+from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, Call, calls_of_operation
+
+_CANARY = re.compile(rb"canary([a-z_0-9]+?)end", re.IGNORECASE)
+_BASE64 = re.compile(rb"[A-Za-z0-9+/]{24,}={0,2}")
+_ZLIB = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
+
+#: These act on the node or on the machine, and write nothing but grants to the log.
+NOT_CALLED = {
+    *("network", "forget", "backup", "prune", "leave", "handover", "down", "approve", "recover"),
+    *("watch", "file_get", "spawn", "register", "stop", "restart", "ui"),
+}
+#: The texts that the security page lists as visible: names of members, sessions and roles, the
+#: reasons of revocations, and the root's own fields.
+VISIBLE = {"rename", "role", "restrict", "revoke", "token_create", "kind_add"}
+#: Values with which more calls are accepted than with the generated ones.
+_VALUES = {
+    **dict.fromkeys(("commit", "base", "delivered", "tree", "head", "onto"), "a" * 40),
+    "repository": "b" * 40,
+    "branch": "main",
+    "target": "main",
+    "era": "0",
+    "seconds": 0,
+    "cron": "0 3 * * *",
+    "rate": "9/1m",
+    "until": "now",
+    "value": '"yes"',
+    "type": "built",
+    "content": base64.b64encode(b"text").decode(),
+    "timeout": "0s",
+    "when": "priority = 4",
+}
+#: These arguments take their text inside a document.
+_FORMS = {
+    "json": json.dumps,
+    "plan": lambda text: json.dumps([{"title": text}]),
+    "base64": lambda text: base64.b64encode(text.encode()).decode(),
+    "condition": lambda text: f"title = {text}",
+}
+_FORM_OF = {
+    **dict.fromkeys(("input", "value", "data", "result"), "json"),
+    **dict.fromkeys(("plan", "subtasks"), "plan"),
+    **dict.fromkeys(("when", "where"), "condition"),
+    "content": "base64",
+}
+
+
+def canary(*names):
+    return f"canary{'_'.join(names)}end"
+
+
+def planting_calls(operation, stage):
+    """Yield a call of *operation* for each text argument, with a canary in that argument."""
+    names = {it.name: it for it in operation.arguments}
+    base = next(calls_of_operation(operation)).args
+    base = {name: value for name, value in base.items() if not names[name].is_path}
+    for name, value in _VALUES.items():
+        if name in base or (name in names and name in {"seconds", "timeout"}):
+            base[name] = 0 if names[name].type == "number" else value
+    # No call starts a program.
+    base = {name: value for name, value in base.items() if name not in {"spawn", "run"}}
+    for argument in operation.arguments:
+        if argument.is_path or argument.choices or argument.name == "spawn":
+            continue
+        text = canary(operation.name, argument.name, stage)
+        values = {"text": [text], "texts": [[text]], "pairs": [{text: text}]}.get(argument.type, [])
+        if argument.type == "text" and argument.name in _FORM_OF:
+            values.append(_FORMS[_FORM_OF[argument.name]](text))
+        yield from (Call(operation.name, base | {argument.name: it}) for it in values)
+
+
+def plant(m, project, stage):
+    """Try each such call on a task of its own below *project*."""
+    for operation in OPERATIONS.values():
+        if operation.name in NOT_CALLED | VISIBLE:
+            continue
+        for call in planting_calls(operation, stage):
+            ids = dict.fromkeys((TARGET, PARENT, ELSEWHERE), project.id)
+            if operation.effect != "read":
+                # An earlier call may have paused its folder, or given it a gate.
+                folder = m.create("Folder", kind="project", under=project)
+                task = m.create("Task", under=folder)
+                if operation.name not in {"claim", "ready", "steal", "loop_take", "worker_claim"}:
+                    m.ask("claim", node=task.id)
+                ids |= {TARGET: task.id, PARENT: folder.id}
+            with suppress(mesh.MeshError):
+                m.ask(call.name, **call.with_ids(ids).args)
+
+
+def answers(m, items):
+    """Return what every reading operation tells *m* about the mesh, and about each of *items*."""
+    texts = []
+    for operation in OPERATIONS.values():
+        if operation.effect == "write" or operation.name in NOT_CALLED | VISIBLE:
+            continue
+        args = next(calls_of_operation(operation)).args
+        names = {it.name: it for it in operation.arguments}
+        args = {name: value for name, value in args.items() if not names[name].is_path}
+        for name in names.keys() & {"seconds", "timeout"}:
+            args[name] = "0s" if names[name].type == "text" else 0
+        args |= {"text": "canary"} if operation.name in {"search", "recall"} else {}
+        args |= {"file": TARGET} if operation.name in {"file_read", "file_show"} else {}
+        for item in items:
+            call = Call(operation.name, args).with_ids(dict.fromkeys((TARGET, PARENT), item))
+            try:
+                texts.append(json.dumps(m.ask(call.name, **call.args), default=str))
+            except mesh.MeshError as error:
+                texts.append(f"{error.message} {error.hint}")
+    return "\n".join(texts).encode()
+
+
+def stored_in(home):
+    """Yield each file of a home, and each value of its databases, which may span pages."""
+    for path in filter(lambda it: it.is_file(), sorted(home.rglob("*"))):
+        with suppress(FileNotFoundError):
+            # Closing a database's file would drop the locks of the node in this process.
+            if not path.name.endswith((".db", "-shm", ".lock")):
+                yield path.read_bytes()
+            elif path.suffix == ".db":
+                with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
+                    yield database.serialize()
+                    yield from _values(database)
+
+
+def _values(database):
+    tables = database.execute("select name from sqlite_schema where rootpage and type = 'table'")
+    for (table,) in tables.fetchall():
+        for row in database.execute(f'select * from "{table}"'):
+            yield from (it for it in row if isinstance(it, bytes))
+
+
+def found_in(blobs):
+    """Return the canaries in *blobs*, also in what is compressed or in base64 there."""
+    return {
+        name.decode().lower()
+        for blob in blobs
+        for part in _unpacked(blob, depth=3)
+        for name in _CANARY.findall(part)
+    }
+
+
+def _unpacked(blob, depth):
+    yield blob
+    if not depth:
+        return
+    view = memoryview(blob)
+    # A box has a codec byte, and then deflate without a header.
+    streams = [(1, -zlib.MAX_WBITS), *((it.start(), zlib.MAX_WBITS) for it in _ZLIB.finditer(blob))]
+    for start, wbits in streams:
+        with suppress(zlib.error):
+            yield from _unpacked(zlib.decompressobj(wbits).decompress(view[start:]), depth - 1)
+    for text in _BASE64.findall(blob):
+        with suppress(ValueError):
+            yield from _unpacked(base64.b64decode(text), depth - 1)
+
+
+def tap(monkeypatch, name):
+    """Return a growing set of all that the cluster's node *name* receives or decrypts."""
+    node = ContextVar("node", default="")
+    seen = set()
+    set_clock, receive = Cluster._set_clock, Channel.receive
+
+    async def note_node(cluster, named, *rest):
+        node.set(named)
+        await set_clock(cluster, named, *rest)
+
+    def noting_messages(channel, data):
+        events = receive(channel, data)
+        if node.get() == name:
+            seen.update(bytes(it.data) for it in events if isinstance(it, Message))
+        return events
+
+    def noting(decrypt):
+        def call(*args):
+            plain = decrypt(*args)
+            if node.get() == name:
+                seen.add(plain)
+            return plain
+
+        return call
+
+    monkeypatch.setattr(Cluster, "_set_clock", note_node)
+    monkeypatch.setattr(Channel, "receive", noting_messages)
+    for module in (boxes, envelopes):
+        function = "crypto_aead_xchacha20poly1305_ietf_decrypt"
+        monkeypatch.setattr(module, function, noting(getattr(module, function)))
+    return seen

@@ -1,0 +1,97 @@
+"""No move changes what a restricted member should read."""
+
+import pytest
+
+import mesh
+from mesh.testing import Cluster
+from tests.restricted.site import INTERNAL, PUBLIC
+
+pytestmark = pytest.mark.full
+
+
+def test_moves_across_the_border_are_refused_and_others_are_not(site):
+    m = site.office
+    inside, outside = (m.create("Page", under=it) for it in (PUBLIC, INTERNAL))
+    other = m.create("Other", kind="project")
+    folder = m.create("Folder", kind="project", under=PUBLIC)
+
+    for item, parent in ((inside, INTERNAL), (outside, PUBLIC), (PUBLIC, other), ("/Wiki", other)):
+        with pytest.raises(mesh.Precondition, match="because rent"):
+            m.move(item, under=parent)
+    with pytest.raises(mesh.Precondition, match="because rent"):
+        m.ask("update", node=inside.id, under="/")
+
+    m.move(inside, under=folder)
+    m.move(outside, under=other)
+    for item in (inside, m.show(PUBLIC)):
+        m.ask("archive", node=item.id)
+        m.ask("unarchive", node=item.id)
+    assert site.alerts() == []
+
+
+def test_the_border_lasts_from_the_ticket_to_the_revocation(site):
+    m = site.office
+    inside, outside = (m.create("Page", under=it) for it in (PUBLIC, INTERNAL))
+    m.invite(under=INTERNAL)
+
+    with pytest.raises(mesh.Precondition, match="the ticket"):
+        m.move(outside, under="/")
+    site.leap("2h")
+    m.ask("revoke", who="rent", yes=True)
+
+    m.move(outside, under="/")
+    m.move(inside, under="/")
+
+
+@pytest.mark.parametrize("how", ["out", "in", "around"])
+def test_a_subtree_with_an_earlier_move_is_refused_until_that_is_undone(how):
+    with Cluster(["office"], virtual=True) as cluster, cluster.connect("office") as m:
+        shared, other, first = (m.create(it, kind="project") for it in ("Shared", "Other", "First"))
+        moved, parent, origin = {
+            "out": (m.create("Page", under=shared), other, shared),
+            "in": (m.create("Page", under=other), shared, other),
+            "around": (shared, other, "/"),
+        }[how]
+        m.move(moved, under=parent)
+
+        with pytest.raises(mesh.Precondition, match="was moved"):
+            m.invite(under=shared)
+        cluster.invite("rent", under=first)
+        with pytest.raises(mesh.Precondition, match="was moved"):
+            m.ask("grant", who="rent", on=shared.id)
+
+        m.move(moved, under=origin)
+        m.ask("grant", who="rent", on=shared.id)
+
+
+def test_an_archived_item_counts_if_it_was_moved_out_and_not_if_it_was_moved_in():
+    with Cluster(["office"], virtual=True) as cluster, cluster.connect("office") as m:
+        source, target = (m.create(it, kind="project") for it in ("Source", "Target"))
+        page = m.create("Page", under=source)
+        m.move(page, under=target)
+        m.ask("archive", node=page.id)
+
+        with pytest.raises(mesh.Precondition, match="out of it"):
+            m.invite(under=source)
+        m.invite(under=target)
+
+
+def test_a_concurrent_move_raises_an_alert_and_the_member_leaves_the_task_alone(site):
+    m = site.office
+    task = m.create("Job", under=INTERNAL)
+    paused = m.create("Paused", kind="project")
+    m.ask("pause", node=paused.id)
+    site.cluster.invite("branch")
+    site.cluster.partition("branch")
+    with site.cluster.connect("branch") as branch:
+        branch.move(task, under=paused)
+    m.ask("grant", who="rent", on=INTERNAL, role="worker")
+    site.cluster.heal()
+    site.cluster.converge()
+
+    site.until(lambda: "crossed_border" in site.alerts())
+    assert site.rent.ask("ready") == []
+
+    m.move(task, under=INTERNAL)
+    site.cluster.converge()
+    assert (site.alerts(), [it["id"] for it in site.rent.ask("ready")]) == ([], [task.id])
