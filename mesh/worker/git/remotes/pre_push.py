@@ -63,9 +63,9 @@ class PrePush:
         self, commit: str, branch: str, old: str | None, worktree: Worktree | None = None
     ) -> str | None:
         """Return why the hook refuses to move *branch* from *old* to *commit*, if it does."""
-        folder = Path(hooks.previous_folder(self.repository))
         if (commit, branch) in self._passed or not has_hook(self.repository):
             return None
+        folder = Path(hooks.previous_folder(self.repository))
         shell = self.shell
         is_stopping = worktree is None and self.shell.stopping.is_set()
         if is_stopping:

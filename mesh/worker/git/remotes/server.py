@@ -145,12 +145,12 @@ class ServerRemote:
         """
         repository = self.repository
         folder = self.link.tracking("")
-        holders = [holder for holder in (delivered, tip) if holder and repository.has(holder)]
+        holders = list(filter(None, (delivered, tip)))
         obsolete: dict[str, str | None] = {}
         for reference, commit in repository.references(f"{folder}{prefix_of(task)}*").items():
             if reference.endswith((CHECKPOINT, _PROBE)):
                 obsolete[reference.removeprefix(folder)] = None
-            elif any(repository.contains(holder, commit) for holder in holders):
+            elif any(repository.has(it) and repository.contains(it, commit) for it in holders):
                 obsolete[reference.removeprefix(folder)] = commit
         obsolete.pop(self.branch, None)
         return obsolete
