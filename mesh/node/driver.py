@@ -245,6 +245,9 @@ class Driver[E: EnginePort]:
             for window in seen:
                 window.check()
 
+    def extend_window(self) -> None:
+        self._windows.extend()
+
     async def alone(self, prepare: Callable[[], None], change: Callable[[], Input]) -> float:
         """
         Call *prepare* and *change* between two batches, and handle the resulting input as a batch.

@@ -40,6 +40,7 @@ class Window:
     inputs: list[Input] = field(factory=list)
     effects: list[Effect] = field(factory=list)
     error: MeshError | None = None
+    is_extended: bool = False
 
     def apply(self, item: Submit) -> None:
         """Pass *item* to the engine. Raises the MeshError with which it is refused."""
@@ -80,9 +81,16 @@ class Windows:
             self._waiters.unpark_all()
             for _ in range(_ROUNDS):
                 await trio.lowlevel.checkpoint()
+            if window.is_extended:
+                await trio.lowlevel.checkpoint()
         finally:
             self._open = None
         return window
+
+    def extend(self) -> None:
+        """Keep the open window for one more round, in which newly woken tasks can join it."""
+        if self._open is not None:
+            self._open.is_extended = True
 
     def current(self) -> Window | None:
         """Return the open window if the calling task may use it; raise if one has failed."""

@@ -33,7 +33,7 @@ _OFFERING: Final = frozenset({"node.created", "node.updated"})
 
 async def until_turn(node: Node, event: Event | Reset | None, later: Subscription) -> None:
     """After *event*, wait until the nodes that are ahead of this one have had their time."""
-    if not (rivals := _rivals(node)) or _is_first(node, rivals, event):
+    if not (rivals := rivals_of(node)) or _is_first(node, rivals, event):
         return
     with trio.move_on_after(random.uniform(0, DEBOUNCE_S_MAX)):  # noqa: S311 - not a secret
         # End the wait early if this node is first for the task of a later event.
@@ -43,7 +43,7 @@ async def until_turn(node: Node, event: Event | Reset | None, later: Subscriptio
         await trio.sleep_forever()
 
 
-def _rivals(node: Node) -> list[NodeKey]:
+def rivals_of(node: Node) -> list[NodeKey]:
     """Return the other nodes that have agents, idle or busy, or have sent no heartbeat yet."""
     beats = node.beats
     return [

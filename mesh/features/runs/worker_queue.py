@@ -39,7 +39,7 @@ from mesh.features.runs import takers
 from mesh.features.runs.absent_shares import left_to_absent
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.empty_subtrees import EmptySubtrees
-from mesh.features.runs.first_claims import DEBOUNCE_S_MAX, QUIET_EVENTS_MAX, until_turn
+from mesh.features.runs.first_claims import DEBOUNCE_S_MAX, QUIET_EVENTS_MAX, rivals_of, until_turn
 from mesh.features.runs.groups import GroupChoice, GroupView, group_view
 from mesh.features.runs.home_regions import left_to_their_regions
 from mesh.features.runs.metering import note_worker
@@ -47,6 +47,7 @@ from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_aliv
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
 from mesh.features.splits.majority import is_claim_stored
+from mesh.features.tasks.batches.new_tasks import NewTasks
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.best_claims import ClaimOptions, claim_some, end_claim
 from mesh.features.tasks.claiming.claims import confirm
@@ -198,6 +199,10 @@ class _Waiter:
     _events: Subscription | None = None
     _has_news: bool = False
     _is_recalled: bool = False
+    #: Whether it has been woken inside the write window of a creation.
+    _joins_creation: bool = False
+    #: How long the latest search then waited for the disk, for which it owes no rest.
+    _commit_s: float = 0.0
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
     #: The first task of each selection of the latest search.
     _selected: list[WorknodeId] = field(factory=list)
@@ -227,7 +232,9 @@ class _Waiter:
                         return claimed
                     is_empty = self.args["until_empty"] and _is_empty(self.context, task_filter)
                 now_s = trio.current_time()
-                owed_s = max(0, self._rested_s - now_s) + _REST_PER_SEARCH * (now_s - began_s)
+                searched_s = now_s - began_s - self._commit_s
+                self._commit_s = 0.0
+                owed_s = max(0, self._rested_s - now_s) + _REST_PER_SEARCH * searched_s
                 self._rested_s = now_s + min(2 * DEBOUNCE_S_MAX, owed_s)
                 if missing:
                     await self._wait_for(missing)
@@ -259,13 +266,41 @@ class _Waiter:
         while not self._is_recalled:
             self._sleep = trio.CancelScope()
             with suppress(CatchingUp):
-                tasks = await self.claim(task_filter)
+                claim = self._claim_with_creation if self._joins_creation else self.claim
+                tasks = await claim(task_filter)
                 return Claimed(tasks) if tasks else None
             with self._sleep:
                 if not await catch_up(self.context.node, _CATCH_UP_S):
                     self.context.warn(why_claims_wait(self.context.node))
                     break
         return Claimed([])
+
+    async def _claim_with_creation(self, task_filter: TaskFilter) -> list[WorkView]:
+        """Claim in the commit of a creation. Without a claim, the creation's event follows."""
+        self._joins_creation = self.may_ask_voters = False
+        try:
+            async with self.context.node.one_entry():
+                tasks = await self.claim(task_filter)
+                searched_s = trio.current_time()
+            self._commit_s = trio.current_time() - searched_s
+        except _NeedsVoters:
+            tasks = []
+        finally:
+            self.may_ask_voters = True
+        return tasks
+
+    def _join_creation(self, empty: WorknodeId | None) -> bool:
+        """Wake for a creation that is not yet committed, if the turn would come at once anyway."""
+        node = self.context.node
+        is_rested = self._rested_s - DEBOUNCE_S_MAX <= trio.current_time()
+        if not is_rested or self._sleep.cancel_called or rivals_of(node):
+            return False
+        node.tasks.refresh()
+        if empty is not None and not node.tasks.links.open_count(empty):
+            return False
+        self._joins_creation = True
+        self._sleep.cancel()
+        return True
 
     def recall(self) -> None:
         """
@@ -448,7 +483,8 @@ class _Waiter:
                     return
                 self._sleep.deadline = min(self._sleep.deadline, trio.current_time() + _POLL_S)
                 empty = self._empty_subtree()
-            event = await self._news(self._events, empty)
+            with self.context.services.get(NewTasks).calling(partial(self._join_creation, empty)):
+                event = await self._news(self._events, empty)
             self._has_news = True
             await until_turn(self.context.node, event, self._events)
             await trio.sleep_until(self._rested_s - DEBOUNCE_S_MAX)

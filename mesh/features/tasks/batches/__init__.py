@@ -6,10 +6,13 @@ The node therefore creates many tasks in one call, and a waiting call reads only
 changed.
 
 `values` creates the tasks with their inputs, and returns the results as the tasks end. `item_watch`
-wakes a waiting call when one of its tasks changes. `batches` finds a batch by its key and cancels
-it, including the tasks that another machine adds late. `mapped_tasks` passes a task's cancellation
-or redrive on to the children of its `task.map`, which lie outside its subtree. `child_links` ties
-the children of a fresh start to the earlier ones, whose `once` calls they must not repeat.
+wakes a waiting call when one of its tasks changes, and `new_tasks` an idle job that can claim a
+task in the commit of its creation.
+
+`batches` finds a batch by its key and cancels it, including the tasks that another machine adds
+late. `mapped_tasks` passes a task's cancellation or redrive on to the children of its `task.map`,
+which lie outside its subtree. `child_links` ties the children of a fresh start to the earlier ones,
+whose `once` calls they must not repeat.
 
 `reruns` tells a `map` what earlier calls have left. `table` reads a batch as rows, for the export
 and the web UI, and `table_formats` writes those rows. `unsorted_inputs` finds the keys under which
