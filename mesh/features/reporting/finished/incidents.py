@@ -38,7 +38,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lookup.reading import log
 from mesh.worknode.resumption.task_messages import has_messages, task_messages
 from mesh.worknode.state.change_feed import ChangeFeed
-from mesh.worknode.state.routine import Grade
+from mesh.worknode.state.routine import TASK, Grade
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.bookkeeping import RESPONSES
 from mesh.worknode.syntax.text import to_json
@@ -151,7 +151,7 @@ async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
         store = node.replica.store
         messages = message_count(task) + inherited_count(parent) if may_be_told else 0
         # Most tasks have no subtasks, and so need not be read from the disk.
-        has_subtasks = bool(store.tree.family(task))
+        has_subtasks = not all(_is_plain_file(store, it) for it in store.tree.family(task))
         is_affected = has_subtasks or messages or any(withdrawn(parent))
         if may_skip and not is_affected and store.grade(task) is Grade.UNEVENTFUL:
             continue
@@ -166,6 +166,12 @@ async def _update(known: _Known, index: Index, root: WorknodeId | None) -> None:
         flags |= {key: it for key, it in known.flags.items() if key[0] in skipped}
     known.flags = flags
     known.complete_at = None if skipped else moment
+
+
+def _is_plain_file(store: Store, item: WorknodeId) -> bool:
+    """Whether *item* is an attachment, a log or a result, which gives its task no incident."""
+    creation = store.grade(item) is Grade.UNEVENTFUL and store.creation(item)
+    return bool(creation and creation[1].kind != TASK)
 
 
 def _outside(

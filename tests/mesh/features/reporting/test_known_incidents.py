@@ -53,6 +53,9 @@ async def differences(tmp_path, monkeypatch, seed):
                 offline.setattr(type(anna.node), "submit", delay)
                 await act(anna, random, projects[-2:], tasks[-1:])
             with suppress(LocalError):
+                if number % 2:
+                    await anna.do("claim", "agent", node=tasks[-1])
+                    await anna.do("attach", "agent", node=tasks[-1], files=[__file__])
                 await anna.do("done", "agent", node=tasks[-1])
             await anna.do("report")
             if late and random.random() < 0.6:
@@ -85,6 +88,21 @@ def flags_within(member, known, root):
 @pytest.mark.parametrize("seed", range(3))
 async def test_kept_incidents_equal_fresh_ones(tmp_path, monkeypatch, seed):
     assert await differences(tmp_path, monkeypatch, seed) == []
+
+
+async def test_a_task_that_only_has_a_file_is_not_read(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        anna, read = mesh.anna, []
+        with_file, with_subtask = await anna.new("With a file"), await anna.new("With a subtask")
+        subtask = await anna.new("Subtask", under=with_subtask)
+        for task in (with_file, subtask, with_subtask):
+            await anna.do("claim", "agent", node=task)
+            if task == with_file:
+                await anna.do("attach", "agent", node=task, files=[__file__])
+            await anna.do("done", "agent", node=task)
+        monkeypatch.setattr(incidents, "unhandled", lambda _, task: read.append(task) or [])
+        await incidents._update(incidents._Known(), await current_index(anna.node), None)
+        assert read == [id_bytes(with_subtask)]
 
 
 @pytest.mark.full
