@@ -109,10 +109,10 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="counts-") as folder, virtual_time(1), patiently():
         home = Path(folder, "home")
         init_mesh(home, "bench", wall_ms())
-        with running(home) as node:
+        with running(home, alerts=False) as node:
             items = asyncio.run(_build(node))
         small = trio.run(_count, home, items, options.only)
-        with running(home) as node:
+        with running(home, alerts=False) as node:
             asyncio.run(_grow(node))
         large = trio.run(_count, home, items, options.only)
     added = SIZES[1] - SIZES[0]

@@ -7,6 +7,7 @@ includes all deferred work. It returns the number of its tasks or steps.
 
 from __future__ import annotations
 
+import queue
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,16 +19,17 @@ from typing import Any, Final
 import mesh
 from mesh.api.embedded import with_services
 from mesh.api.node_thread import NodeThread
+from mesh.features.monitoring.checks import CHECKS
 from mesh.node.clock import wall_ms
-from mesh.node.commit_thread import INSTANT_DISK
+from mesh.node.commit_thread import Disk, Worker
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh
 from tests.bench.call_counts.counter import CallCounter
 
 _JOBS: Final = 20
 _TENANTS: Final = 10
-#: The background services have read the last changes after this time.
-TAIL_S: Final = 6.0
+#: The period of the check that reads tasks. The other services have read the last changes by then.
+_CHECK_S: Final = next(check.every_s for check in CHECKS if check.name == "tasks")
 
 
 @dataclass
@@ -36,12 +38,18 @@ class Order:
     items: list[str]
 
 
+def tail_s(worked_s: float) -> float:
+    """Return the wait after some work. Both take whole periods, or chance would add a check."""
+    return 2 * _CHECK_S - worked_s % _CHECK_S
+
+
 @contextmanager
-def running(home: Path) -> Iterator[NodeThread]:
+def running(home: Path, *, alerts: bool = True) -> Iterator[NodeThread]:
     """Run a node with the services that a program's own node has."""
-    opening = open_node(home, listen=(), mdns=False, disk=INSTANT_DISK)
-    # The health checks are left out, since chance decides whether one falls into a short load.
-    thread = NodeThread(with_services(opening, serve=True, housekeeping=True, alerts=False))
+    # Virtual time replaces the class of queues, which the worker's default has bound before.
+    disk = Disk(lambda: Worker(queue.SimpleQueue()), flushes=False)
+    opening = open_node(home, listen=(), mdns=False, disk=disk)
+    thread = NodeThread(with_services(opening, serve=True, housekeeping=True, alerts=alerts))
     thread.started.result()
     try:
         yield thread
@@ -67,10 +75,11 @@ def _session(folder: Path, counter: CallCounter, serve: Callable[[Any], object])
 
 def _measure(counter: CallCounter, work: Callable[[int], object], count: int) -> int:
     work(_JOBS)
-    time.sleep(TAIL_S)
+    time.sleep(_CHECK_S)
     counter.reset()
+    began_s = time.monotonic()
     work(count)
-    time.sleep(TAIL_S)
+    time.sleep(tail_s(time.monotonic() - began_s))
     return count
 
 

@@ -22,7 +22,7 @@ from mesh.api.embedded import Node
 from mesh.api.node_thread import NodeThread
 from mesh.features.index.service import current_index
 from tests.bench.call_counts.counter import CallCounter
-from tests.bench.call_counts.loads import TAIL_S, running
+from tests.bench.call_counts.loads import running, tail_s
 from tests.bench.capacity import history
 from tests.bench.capacity.homes import record
 from tests.bench.capacity.nodes import CURRENT
@@ -82,21 +82,22 @@ async def _play(aged: history.AgedHome, thread: NodeThread, counter: CallCounter
         thread.call(accept)
         return near
 
-    async def completed() -> int:
+    async def completed(began_s: float) -> int:
         """Count the tasks by the search index, which brings that up to date."""
         await peers.drain()
-        await trio.sleep(TAIL_S)
+        await trio.sleep(tail_s(trio.current_time() - began_s))
         return thread.call(_completed)
 
     async with trio.open_nursery() as nursery:
         peers = Peers(aged, nursery)
         await peers.connect(open_stream)
         await peers.grow(_MACHINES)
-        before = await completed()
+        before = await completed(trio.current_time())
         counter.reset()
+        began_s = trio.current_time()
         with trio.move_on_after(_SECONDS):
             await peers.play(_MACHINES)
-        tasks = await completed() - before
+        tasks = await completed(began_s) - before
         nursery.cancel_scope.cancel()
     return tasks
 
