@@ -31,6 +31,8 @@ _FORMAT: Final = 1
 #: Room for 32 million remembered keys, or half as many kept entries. SQLite stores at most 1 GB.
 MANIFEST_BYTES_MAX: Final = 512 * 1024 * 1024
 _ORDER_BYTES_MAX: Final = 256
+#: Followed by a number from 0, it names the notes of an encrypted mesh, which has at least one.
+BOXED: Final = "boxed "
 
 
 @frozen
@@ -134,6 +136,11 @@ class Manifest:
     def count(self) -> int:
         """The number of kept entries."""
         return len(self.kept) // ID_BYTES
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether no entry that it keeps has a full reader's operations in plain text."""
+        return f"{BOXED}0" in self.notes
 
     def floor(self, author: NodeKey, lane: int) -> int:
         """Return the seq up to which a lane is pruned, or 0."""

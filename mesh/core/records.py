@@ -85,6 +85,7 @@ class PutPruning:
     """Store the encoded pruning that the log follows. That raises the database's format number."""
 
     data: bytes
+    is_encrypted: bool = False
 
 
 @frozen

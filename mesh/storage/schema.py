@@ -165,14 +165,17 @@ MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_b
 
 #: Added to the format number of a pruned database, so that releases without pruning refuse it.
 PRUNED_FORMAT: Final = 1_000
+#: Added in its place if the pruning has encrypted the log.
+ENCRYPTED_FORMAT: Final = 2_000
 
 
-def put_pruning(connection: sqlite3.Connection, data: bytes) -> None:
+def put_pruning(connection: sqlite3.Connection, data: bytes, *, is_encrypted: bool) -> None:
     """Store the pruning that the log follows, in the caller's transaction."""
     connection.execute("DROP TABLE IF EXISTS pruning")
     connection.execute("CREATE TABLE pruning (data BLOB NOT NULL)")
     connection.execute("INSERT INTO pruning VALUES (?)", (data,))
-    connection.execute(f"PRAGMA user_version = {PRUNED_FORMAT + len(MIGRATIONS)}")
+    added = ENCRYPTED_FORMAT if is_encrypted else PRUNED_FORMAT
+    connection.execute(f"PRAGMA user_version = {added + len(MIGRATIONS)}")
 
 
 def delete_pruning(connection: sqlite3.Connection) -> None:
@@ -182,7 +185,7 @@ def delete_pruning(connection: sqlite3.Connection) -> None:
 
 
 def _migrations_done(version: int) -> int:
-    return version - PRUNED_FORMAT if version > PRUNED_FORMAT else version
+    return version - next((it for it in (ENCRYPTED_FORMAT, PRUNED_FORMAT) if version > it), 0)
 
 
 def is_environment_error(error: sqlite3.Error | OSError) -> bool:

@@ -111,7 +111,7 @@ class Transaction:
                 else:
                     self._write_backfill(record)
             elif isinstance(record, PutPruning):
-                put_pruning(self._connection, record.data)
+                put_pruning(self._connection, record.data, is_encrypted=record.is_encrypted)
             else:
                 self._write(record)
         self._write_entries()

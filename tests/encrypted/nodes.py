@@ -47,14 +47,17 @@ async def office(tmp_path):
         yield node, payroll, website
 
 
-async def invited(inviter, home, under=None, *, exp_ms=NEVER_MS):
-    caveats = ()
+def terms_for(inviter, under=None):
+    scopes, caveats = (under or inviter.replica.store.root,), (READS_SCOPES,) if under else ()
+    return Terms(scopes, PERMS, "member", wall_ms() + 60_000, NEVER_MS, caveats)
+
+
+async def invited(inviter, home, under=None):
+    """Prepare the home of a member, which is restricted to *under* if that is given."""
     if under is not None:
         await convert(inviter)
-        caveats = (READS_SCOPES,)
-    scopes = (under or inviter.replica.store.root,)
-    terms = Terms(scopes, PERMS, "member", wall_ms() + 60_000, exp_ms, caveats)
-    prepare_join(home, await issue_ticket(inviter, terms, ()), home.name, wall_ms())
+    ticket = await issue_ticket(inviter, terms_for(inviter, under), ())
+    prepare_join(home, ticket, home.name, wall_ms())
     return home
 
 

@@ -99,10 +99,12 @@ def test_a_revoked_full_reader_cannot_choose_the_epoch(world):
     own = TreeKey.of_root(b"m" * 32, world.mesh.id)
     shares = [Share.of(own, anna.replica.store.root, anna.signer.public, world.mesh.id)]
     coming = anna.replica.writer.session_grants.tip(0)[0] + 1
-    mallory.tick(30_000)
+    mallory.tick(90_000)
     r.sign(mallory, KIND_KEYS, Keys.of(own.epoch, [(anna.signer.public, coming)], shares).encode())
     deliver(mallory, anna)
     r.revoke(anna, world.grants["mallory"])
+    world.settle()
+    world.tick(100_000)
     world.settle()
     assert own.epoch in keychain_of(anna).held
     assert not any(reads(mallory, it, world.page) for it in (anna, carl))

@@ -131,7 +131,7 @@ class Rewrite:
     def __attrs_post_init__(self) -> None:
         replica = self.replica
         self.old = replica.entry_store
-        self.target.commit([PutPruning(self.pruning.encode())])
+        self.target.commit([PutPruning(self.pruning.encode(), self.pruning.manifest.is_encrypted)])
         verifier = replica.admission.verifier
         self.new = empty_entry_store(
             self.target, replica.mesh_id, replica.author, verifier, replica.signer

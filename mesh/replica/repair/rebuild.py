@@ -219,9 +219,9 @@ def records_of(
         PutEntry(n, entry, touched_by(data_of(entry)), own=entry.header.author == author)
         for n, entry in enumerate(placed, start=1)
     ]
-    if any(map(is_encrypted, placed)):
+    if has_boxes := any(map(is_encrypted, placed)):
         records.append(PutMeta(META_UNOPENED, b"1"))
-    records += [PutPruning(salvaged.pruning)] if salvaged.pruning else []
+    records += [PutPruning(salvaged.pruning, has_boxes)] if salvaged.pruning else []
     records += [PutMeta(key, value) for key, value in metas.items() if value]
     records += [PutPending(slot, data) for slot, data in salvaged.pending]
     records += [PutPeer(node, data) for node, data in salvaged.peers]

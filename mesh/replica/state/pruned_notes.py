@@ -10,22 +10,19 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import Final
 
 from capability.boxes import Position, decode_encrypted, open_boxes
 from capability.errors import FormError
 from capability.ids import ZERO_ID, NodeKey
 from capability.ops import Register
+from capability.pruning import BOXED
 from mesh.replica.state.keychain import Keychain
 from mesh.worknode.state.store import Store
-
-#: Followed by a number from 0, it names the bodies. An encrypted mesh has at least the first.
-_BOXED: Final = "boxed "
 
 
 def is_converted(store: Store) -> bool:
     """Whether the latest pruning has encrypted all that it keeps."""
-    return store.manifest is not None and f"{_BOXED}0" in store.manifest.notes
+    return store.manifest is not None and store.manifest.is_encrypted
 
 
 def positions(mesh_id: bytes) -> Iterator[Position]:
@@ -33,14 +30,14 @@ def positions(mesh_id: bytes) -> Iterator[Position]:
 
 
 def named(bodies: Iterable[bytes]) -> dict[str, bytes]:
-    return {f"{_BOXED}{number}": body for number, body in enumerate(bodies)}
+    return {f"{BOXED}{number}": body for number, body in enumerate(bodies)}
 
 
 def read_notes(notes: Mapping[str, bytes], keychain: Keychain) -> dict[str, list[bytes]]:
     """Return the parts of each note that this node can read."""
-    parts = {name: [note] for name, note in notes.items() if not name.startswith(_BOXED)}
+    parts = {name: [note] for name, note in notes.items() if not name.startswith(BOXED)}
     for position in positions(keychain.epochs.ledger.mesh_id):
-        if (data := notes.get(f"{_BOXED}{position.seq}")) is None:
+        if (data := notes.get(f"{BOXED}{position.seq}")) is None:
             break
         with suppress(FormError):
             body = decode_encrypted(data)
