@@ -156,15 +156,15 @@ async def test_only_a_full_reader_joins_from_a_snapshot(tmp_path, monkeypatch):
 async def test_a_redaction_hides_its_text_from_each_reader_and_a_pruning_erases_it(tmp_path):
     async with office(tmp_path) as (anna, payroll, website):
         early = await add(anna, website, "has sk-early-0123456789")
-        await member(anna).do("redact", node=id_text(early), text="sk-early-0123456789")
+        await member(anna).do("redact", node=id_text(early), secret="sk-early-0123456789")
         async with running(await invited(anna, tmp_path / "rent", website), anna) as carl:
             texts = {payroll: "SECRET " * 9, early: "has sk-later-0123456789"}
             await anna.submit([SetRegister(item, 0, "note", it) for item, it in texts.items()])
-            await member(anna).do("redact", node=id_text(early), text="sk-later-0123456789")
+            await member(anna).do("redact", node=id_text(early), secret="sk-later-0123456789")
             await agree(anna, carl)
             assert "sk-early" not in title_of(carl, early)
             assert secrets_of(carl.replica) == secrets_of(anna.replica) == ["sk-later-0123456789"]
-            await member(anna).do("prune", before="1000d", yes=True)
+            await member(anna).do("prune", older_than="1000d", yes=True)
             await agree(anna, carl)
             assert "sk-later" not in carl.replica.store.value(early, 0, "note")
             assert secrets_of(carl.replica) == []
@@ -177,7 +177,8 @@ async def test_a_member_learns_the_pruned_spending_of_its_subtrees_only(tmp_path
             for project, cost in ((payroll, 7.0), (website, 2.0)):
                 task = await member(anna).new("paid", under=id_text(project))
                 await member(anna).do("claim", node=task)
-                await member(anna).do("done", node=task, cost=cost)
+                await member(anna).do("usage_record", node=task, attempt=1, cost=cost)
+                await member(anna).do("done", node=task)
                 await member(anna).do("archive", node=task)
                 await agree(anna, carl)
                 await member(anna).do("prune", node=task, yes=True)

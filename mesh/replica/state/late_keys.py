@@ -73,6 +73,7 @@ def _read_again(entry_store: EntryStore, epochs: set[bytes], before: Held) -> No
     """Rebuild the items that other keys of these *epochs* reveal or hide. Cost: O(log)."""
     keychain, table = entry_store.keychain, entry_store.table
     entry_store.has_widened = True
+    entry_store.store.secrets.clear()
     for n in range(1, table.last + 1):
         entry = entry_store.peek(n) if table.lanes[n] == LANE_DATA else None
         if entry is None or keychain.epoch_of(entry) not in epochs:

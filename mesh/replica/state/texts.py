@@ -49,9 +49,11 @@ def pointer_to(
 
 
 def text_at(entry_store: EntryStore, pointer: bytes) -> bytes | None:
-    """Return the bytes at *pointer*; None if this node cannot read them, or not yet."""
+    """Return the bytes at *pointer*; None if they, or their epoch's key, have not arrived."""
     entry_id, offset, length = POINTER.unpack(pointer)
     if (n := entry_store.table.number.get(entry_id)) is None:
+        return None
+    if any(n in it for it in entry_store.locked.values()):
         return None
     try:
         entry = entry_store.read(n)
@@ -63,4 +65,4 @@ def text_at(entry_store: EntryStore, pointer: bytes) -> bytes | None:
     else:
         at = offset
         part = entry_store.plain_body(entry) if is_encrypted(entry) else entry.body
-    return None if part is None else part[at : at + length]
+    return (part or b"")[at : at + length]
