@@ -28,7 +28,7 @@ from capability.permissions import READ
 from capability.readers import Readers, is_within
 from capability.verdict import Verdict
 from crdt.classes import define, field, frozen
-from crdt.hlc import milliseconds
+from crdt.hlc import Clock, milliseconds
 
 #: Memberships that merely expire end an epoch together, at the next multiple of this.
 _DAY_MS: Final = 86_400_000
@@ -91,6 +91,8 @@ class Epochs:
     ledger: Ledger
     readers: Readers
     skew_ms: int
+    #: That of the node. If its wall clock is set back, its own epochs must not seem to be ahead.
+    clock: Clock = field(factory=Clock)
     givings: list[Giving] = field(factory=list)
     shares_to: dict[NodeKey, list[tuple[Share, Giving]]] = field(factory=dict)
     _read_count: int = 0
@@ -147,6 +149,7 @@ class Epochs:
 
     def standing(self, wall_ms: int) -> Standing:
         """Judge the epochs. The result is the same object until it may have changed."""
+        wall_ms = max(wall_ms, milliseconds(self.clock.last))
         readers = self.readers.all(wall_ms)
         earlier, count, period = self._basis
         is_same = earlier is readers and count == len(self.givings) and wall_ms in period

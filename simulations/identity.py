@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 from attrs import define, field, frozen
 
+from capability.boxes import is_encrypted
 from capability.data_body import Data, parsed
 from capability.entry import Entry, SignedHeader, decode_entry, verify_entry
 from capability.ids import NodeKey
@@ -128,6 +129,8 @@ class SharedDecoder:
     """A shared cache of decoded entries and messages, which are immutable."""
 
     scheme: Scheme
+    #: In an encrypted mesh, what opens a body for the checkers. Hosts use their own keys.
+    opened: Callable[[Entry], Data | None] | None = None
     _entries: dict[bytes, Entry] = field(factory=dict)
     _messages: dict[bytes, Message | Unknown] = field(factory=dict)
     _bodies: dict[bytes, Data | None] = field(factory=dict)
@@ -136,7 +139,7 @@ class SharedDecoder:
     @property
     def verifier(self) -> Verifier:
         """Return the verifier for all hosts of the world."""
-        return _CachingVerifier(self.entry, self.scheme.verify, self.data, self._checked)
+        return _CachingVerifier(self.entry, self.scheme.verify, self._plain, self._checked)
 
     def entry(self, data: bytes) -> Entry:
         """Decode a signed entry, with caching. Raises FormError if it is malformed."""
@@ -151,7 +154,13 @@ class SharedDecoder:
         return () if data is None or data.parsed is None else data.parsed
 
     def data(self, entry: Entry) -> Data | None:
-        """Decode a data entry's body, else None. The id covers the body unless it is blanked."""
+        """Decode any data entry's body, else None."""
+        if self.opened is not None and is_encrypted(entry):
+            return self.opened(entry)
+        return self._plain(entry)
+
+    def _plain(self, entry: Entry) -> Data | None:
+        """Decode a plain body, else None. The id covers the body unless it is blanked."""
         key = entry.body if entry.is_blanked else entry.id
         try:
             return self._bodies[key]

@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from attrs import define, field
 
 from capability import ops
+from capability.boxes import is_encrypted
+from capability.data_body import encode_payload
 from capability.entry import LANE_DATA, Entry
 from capability.ids import TRASH, WorknodeId
 from crdt.cells import (
@@ -271,9 +273,11 @@ class Erased(_PruningChecker):
                     self._check(host, record.entry, choice.secrets)
 
     def _check(self, host: Host, entry: Entry, secrets: Sequence[str]) -> None:
+        opened = self.world.decoder.operations(entry) if secrets and is_encrypted(entry) else ()
+        body = entry.body + b"".join(encode_payload(op.payload) for op in opened if op)
         for secret in secrets:
             self.checks += 1
-            if secret.strip("*") and secret.encode() in entry.body:
+            if secret.strip("*") and secret.encode() in body:
                 self.fail(host, f"stores the erased text {secret!r}")
 
 

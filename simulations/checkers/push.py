@@ -8,7 +8,8 @@ are due, nothing may still be owed on any link.
 A newly stored entry is *owed* on each link that was already ready, and so is an entry requested by
 a graft. A push, announcement or repair response that mentions it, in either direction, settles the
 debt. It is waived if the send buffer is full, if `HAVE_LINKS_MAX` links were already notified, or
-if the home is recovering and its writer is blocked.
+if the home is recovering and its writer is blocked. A restricted member is owed nothing of a lane
+that still has plain entries.
 """
 
 from __future__ import annotations
@@ -197,7 +198,7 @@ class Pushed(Checker):
             for lane in widely_announced & link.owed.keys():
                 del link.owed[lane]
             for (author, lane_number), (seq, due_ms) in link.owed.items():
-                if due_ms <= now_ms:
+                if due_ms <= now_ms and not _is_withheld(host, link.peer, author):
                     name = f"{author.hex()[:8]}/{lane_number}/{seq}"
                     self.fail(
                         host,
@@ -288,3 +289,11 @@ def _promote_ready_links(host: Host, links: _Host) -> None:
         state = host.running.links.get(number)
         if state is not None and state.hello is not None:
             links.ready[number] = links.opened.pop(number)
+
+
+def _is_withheld(host: Host, peer: NodeKey, author: NodeKey) -> bool:
+    entries = host.running.replica.entry_store
+    if not entries.ledger.links.has_restricted or entries.readers.reads_all(peer, host.now.wall_ms):
+        return False
+    own = (it.entry for it in host.disk.store.entries() if it.entry.header.author == author)
+    return any(map(entries.is_exposed, own))

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, ClassVar
 from attrs import define, field
 
 from capability import ops
-from capability.entry import KIND_DATA, Entry
+from capability.entry import DATA_KINDS, Entry
 from capability.ids import WorknodeId
 from capability.ops import Create
 from crdt.cells import MULTI, SET
@@ -382,7 +382,7 @@ def _origin_parents(host: Host) -> dict[WorknodeId, WorknodeId]:
     """Map each item to its original parent, by all entries, valid or not. Cost: O(operations)."""
     found: dict[WorknodeId, WorknodeId] = {}
     for stored in host.disk.store.entries():
-        if stored.entry.header.kind == KIND_DATA:
+        if stored.entry.header.kind in DATA_KINDS:
             for op in host.world.decoder.operations(stored.entry):
                 if op is not None and isinstance(op.payload, Create):
                     found[op.node] = op.payload.parent

@@ -25,9 +25,10 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.pruning.choice import is_task
+from mesh.replica.state.texts import pointer_to
 from mesh.worknode.lifecycle import gates
 from mesh.worknode.state.store import STATUS
-from mesh.worknode.syntax.redaction import POINTER, REDACTIONS, redacted_entries
+from mesh.worknode.syntax.redaction import REDACTIONS, redacted_entries
 from mesh.worknode.syntax.text import from_json
 from simulations.checkers.stale_claims import is_catching_up
 
@@ -162,14 +163,14 @@ class Work:
         self.world.submit(keeper, SetRegister(on, NS_PLAN, f"{gates.PREFIX}{self._count}", rules))
 
     def _redact(self, keeper: Host, _item: WorknodeId) -> None:
-        store = keeper.running.replica.store
+        entries = keeper.running.replica.entry_store
+        store = entries.store
         writes = []
         done = set(redacted_entries(store))
         for entry in (it.entry for it in keeper.disk.store.entries() if it.entry.id not in done):
             for op in filter(None, self.world.decoder.operations(entry)):
                 if isinstance(op.payload, Register) and op.payload.name == PASTED and not op.age:
-                    secret = str(op.payload.value).encode()
-                    pointer = POINTER.pack(entry.id, entry.body.index(secret), len(secret))
-                    writes.append(AddToSet(store.root, *REDACTIONS[:2], pointer))
+                    pointer = pointer_to(entries, entry, str(op.payload.value))
+                    writes += [AddToSet(store.root, *REDACTIONS[:2], pointer)] if pointer else []
         if writes:
             self.world.submit(keeper, *writes)

@@ -196,3 +196,11 @@ def test_readers_agree_whatever_the_order_of_entries_keys_snapshots_and_starts(s
     world.check()
     assert anna.replica.state_hash() == ben.replica.state_hash()
     assert world.website not in guests[1].replica.store.origins
+
+
+def test_a_clock_that_is_set_back_begins_no_epoch(world):
+    world.anna.tick(-DAY_MS)
+    for number in range(3):
+        add(world.anna, world.website, f"page {number}")
+        r.take_turn(world.anna)
+    assert len(keychain_of(world.anna).held) == 1

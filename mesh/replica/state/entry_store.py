@@ -139,7 +139,7 @@ class EntryStore:
 
     def __attrs_post_init__(self) -> None:
         self.readers = Readers(self.ledger)
-        self.keychain = Keychain(Epochs(self.ledger, self.readers, SKEW_MS_MAX))
+        self.keychain = Keychain(Epochs(self.ledger, self.readers, SKEW_MS_MAX, self.clock))
         self.fold = Fold(
             self.store, self.table, self.ledger, self.data_at, self.touching, self.keychain
         )
