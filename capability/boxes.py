@@ -204,8 +204,7 @@ def _packed(contents: bytes) -> bytes:
 def _locked(plain: bytes, key: ItemKey, position: Position, *, first: int, count: int) -> Box:
     context = _context(key, position, first)
     nonce = _nonce(key, context, plain)
-    secret = keyed_hash(key.secret, "box")
-    cipher = crypto_aead_xchacha20poly1305_ietf_encrypt(plain, context, nonce, secret)
+    cipher = crypto_aead_xchacha20poly1305_ietf_encrypt(plain, context, nonce, key.for_boxes)
     return Box(count, key.labels, nonce, cipher)
 
 
@@ -215,7 +214,7 @@ def _context(key: ItemKey, position: Position, first: int) -> bytes:
 
 def _nonce(key: ItemKey, context: bytes, plain: bytes) -> bytes:
     """It follows from the text, since the engine has no randomness."""
-    return keyed_hash(keyed_hash(key.secret, "nonce"), "box-nonce", context + plain)[:_NONCE_BYTES]
+    return keyed_hash(key.for_nonces, "box-nonce", context + plain)[:_NONCE_BYTES]
 
 
 # -- reading --------------------------------------------------------------------------------------
@@ -257,9 +256,10 @@ def _contents(box: Box, key: ItemKey, position: Position, first: int) -> Data | 
     if len(box.cipher) < _AUTHENTICATOR_BYTES:
         return None
     context = _context(key, position, first)
-    secret = keyed_hash(key.secret, "box")
     try:
-        plain = crypto_aead_xchacha20poly1305_ietf_decrypt(box.cipher, context, box.nonce, secret)
+        plain = crypto_aead_xchacha20poly1305_ietf_decrypt(
+            box.cipher, context, box.nonce, key.for_boxes
+        )
         # The cipher alone would let a writer make one box that opens differently under two keys.
         if not hmac.compare_digest(box.nonce, _nonce(key, context, plain)):
             return None

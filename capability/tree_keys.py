@@ -11,6 +11,7 @@ Source: docs/development/formats/log.md §Encryption; Grolimund et al.: Cryptree
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cached_property
 from itertools import batched
 from typing import Final
 
@@ -47,6 +48,14 @@ class ItemKey:
     labels: bytes
     secret: bytes = field(repr=False)
 
+    @cached_property
+    def for_boxes(self) -> bytes:
+        return keyed_hash(self.secret, "box")
+
+    @cached_property
+    def for_nonces(self) -> bytes:
+        return keyed_hash(self.secret, "nonce")
+
 
 @frozen
 class TreeKey:
@@ -68,7 +77,7 @@ class TreeKey:
         """Begin an epoch with a random *secret*."""
         return cls(keyed_hash(secret, "epoch", mesh_id)[:EPOCH_BYTES], b"", secret, ())
 
-    @property
+    @cached_property
     def item_key(self) -> ItemKey:
         return ItemKey(self.epoch, self.labels, keyed_hash(self.secret, "item"))
 
