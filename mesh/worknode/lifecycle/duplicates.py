@@ -53,7 +53,8 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
         has_lost = outcomes[claim.at] == LOST or (outcomes[claim.at] == COMPLETED and not is_winner)
         if has_lost and claim.at not in task_state.late and has_started(record, task_state, claim):
             return Duplication.CLAIMED_TWICE
-    is_taken_over = any(outcomes[claim.at] == TAKEN_OVER for claim in runs)
+    taken_over = (claim for claim in runs if outcomes[claim.at] == TAKEN_OVER)
+    is_taken_over = any(not was_given_back(record, task_state, claim) for claim in taken_over)
     return Duplication.TAKEN_OVER if is_taken_over else None
 
 
