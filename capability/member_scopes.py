@@ -7,6 +7,7 @@ from typing import Final
 from capability.authority import Authority
 from capability.bodies import SESSION
 from capability.ids import NodeKey, WorknodeId
+from capability.limits import NEVER_MS
 from capability.permissions import CREATE, OWN, READ
 from crdt.classes import define, field
 
@@ -27,7 +28,7 @@ class MemberScopes:
         subtrees: All those scopes.
         has_subtrees: Whether any of them is less than the whole mesh.
         restricted: The sorted scopes of the restricted grants of each member or ticket that has
-            never been a full reader.
+            never been a full reader without an end.
         version: Increases with each change.
     """
 
@@ -42,7 +43,7 @@ class MemberScopes:
     def note(self, grant: Authority) -> None:
         if grant.akind == SESSION:
             return
-        if grant.perms & READ:
+        if grant.perms & READ and grant.exp_ms == NEVER_MS:
             self._note_full_reader(grant.audience)
         elif grant.is_restricted and grant.audience not in self._full_readers:
             scopes = {*self.restricted.get(grant.audience, ()), *grant.scopes}

@@ -7,7 +7,7 @@ the only error for a timeout after sending, and must never be reported as a fail
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, Self
 
 
 class MeshError(Exception):
@@ -34,6 +34,15 @@ class MeshError(Exception):
 
 class LocalError(MeshError):
     """A local request cannot be carried out. Nothing was changed."""
+
+    #: Whether the machine's grants may be the cause, so that another machine may succeed.
+    is_of_grants: bool = False
+
+    @classmethod
+    def of_grants(cls, message: str, *, hint: str) -> Self:
+        error = cls(message, hint=hint)
+        error.is_of_grants = True
+        return error
 
 
 class UsageError(LocalError):
@@ -91,17 +100,8 @@ class NotExclusive(Precondition):
 class Denied(LocalError):
     """The caller is not authorized: for example, no grant of this node covers the write."""
 
-    #: Whether the machine's grants are the cause, so that another machine may succeed.
-    is_of_grants: bool = False
-
     code = "denied"
     exit_code = 6
-
-    @classmethod
-    def of_grants(cls, message: str, *, hint: str) -> Denied:
-        error = cls(message, hint=hint)
-        error.is_of_grants = True
-        return error
 
 
 class Unavailable(LocalError):

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from capability.errors import CapabilityError
-from mesh.core.errors import Denied, MeshError, StorageError, Unavailable, Unknown
+from mesh.core.errors import Denied, LocalError, MeshError, StorageError, Unavailable, Unknown
 from mesh.operations.version import SCHEMA_VERSION
 
 #: HTTP statuses by exit code.
@@ -32,7 +32,7 @@ def failure(error: MeshError) -> dict[str, Any]:
     }
     if isinstance(error, Unavailable) and error.file is not None:
         described["file"] = error.file
-    if isinstance(error, Denied) and error.is_of_grants:
+    if isinstance(error, LocalError) and error.is_of_grants:
         described["is_of_grants"] = True
     return {"schema_version": SCHEMA_VERSION, "error": described}
 

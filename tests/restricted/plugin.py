@@ -10,8 +10,12 @@ from mesh.api.sdk.blocking import Blocking
 from mesh.testing import Cluster
 
 OFFICE = "office"
-#: The top-level swarm of each suite, by its folder.
-SUBTREES = {"regions": "Docs", "apps": "Shop"}
+#: The top-level swarm of each suite by its folder, and that of a test with another.
+SUBTREES = {
+    "regions": "Docs",
+    "apps": "Shop",
+    "test_a_handler_is_limited_in_its_app_and_in_each_tenant_on_all_machines": "Search",
+}
 
 #: These tests work outside that swarm, prune as the founder, or set the clock of the only node.
 ELSEWHERE = {
@@ -26,7 +30,7 @@ ELSEWHERE = {
 def _restrict_members(request, monkeypatch):
     if request.node.originalname in ELSEWHERE:
         pytest.skip("it needs the whole mesh")
-    title = SUBTREES[request.path.parent.name]
+    title = SUBTREES.get(request.node.originalname) or SUBTREES[request.path.parent.name]
     init, start, create = Cluster.__init__, Cluster.start, Blocking.create
 
     def init_with_founder(cluster, nodes=3, **options):

@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 import mesh
-from capability.ops import NS_SELF
+from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core.writes import AddToSet
 from mesh.features.events.membranes import _emitted
 from mesh.worknode.resumption.task_messages import READ_MARKS, is_read_for, read_mark, task_messages
-from mesh.worknode.syntax.text import id_bytes, id_text
+from mesh.worknode.syntax.text import id_bytes, id_text, node_value
 from mesh.worknode.system.folders import EVENTS, items_in
 from mesh.worknode.system.node_profile import profile_id
 from tests.restricted.refusals import noting_refusals
@@ -85,19 +85,24 @@ def test_in_a_split_it_has_a_share_of_its_budget(site):
     assert sorted(paid) == ["office"] * 4 + ["rent"] * 4
 
 
-def test_it_reads_each_message_once_and_the_sender_sees_that(site):
+def test_it_reads_each_message_once_and_the_sender_sees_that(site, caplog):
     task = site.office.create("Page", under=PUBLIC)
     site.cluster.converge()
     site.rent.ask("claim", node=task.id)
     site.cluster.converge()
-    for address in (task.id, "rent", "ada", "all"):
+    for address in (task.id, "rent", "ada"):
         site.office.ask("tell", to=address, text=f"to {address}")
+    site.office.ask("tell", to="all", text="to all")
+    assert "does not reach rent" in caplog.text
     site.cluster.converge()
 
-    assert len(texts(site.rent)) == 4
+    assert len(texts(site.rent)) == 3
     assert texts(site.rent) == []
     site.cluster.converge()
-    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [["ada at rent"]] * 4
+    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [
+        [],
+        *[["ada at rent"]] * 3,
+    ]
     stored = {it["title"]: it["path"] for it in site.office.list(kind="message")}
     assert [title for title, path in stored.items() if PUBLIC not in path] == ["to all"]
 
@@ -107,7 +112,7 @@ def test_it_answers_anyone_but_instructs_only_its_own_tasks(site):
     site.cluster.converge()
     site.rent.ask("tell", to="office", text="Done soon")
     site.rent.ask("tell", to=inside, text="Use blue")
-    with pytest.raises(mesh.Denied):
+    with pytest.raises(mesh.NotFound):
         site.rent.ask("tell", to=outside, text="Use red")
     [message] = [it.id for it in site.rent.list(kind="message") if it.title == "Use blue"]
     site.rent.update(message, add={"recipients": outside})
@@ -180,13 +185,15 @@ def test_its_events_concern_only_its_subtree(site):
     public, internal = (site.office.show(it).id for it in (PUBLIC, INTERNAL))
     site.rent.ask("emit", type="built")
     with pytest.raises(mesh.Denied):
-        site.rent.ask("emit", type="built", about=INTERNAL)
+        site.rent.ask("emit", type="built", about="/Wiki")
     site.office.ask("emit", type="ordered", about=PUBLIC)
     site.office.ask("emit", type="ordered", about=INTERNAL)
 
     assert paths(site, "report") == {f"/test{PUBLIC}/_mesh/events", "/test/events"}
     [built] = [it.id for it in site.office.list(kind="report") if it.title == "built"]
-    site.rent.update(built, add={"related": internal})
+    # Its node cannot name the item, but a modified one could.
+    forged = AddToSet(id_bytes(built), NS_PLAIN, "related", node_value(id_bytes(internal)))
+    site.cluster._thread("rent").call(lambda node: node.submit([forged]))
     site.cluster.converge()
 
     async def subjects(node):
@@ -225,7 +232,7 @@ def test_its_agents_and_notes_are_stored_and_the_project_lists_only_its_work(sit
 def test_its_profile_follows_its_rights(site):
     site.rent.ask("rename", name="rent2")
     site.cluster.converge()
-    site.office.ask("grant", who="rent2", role="worker", ttl="30s")
+    site.office.ask("grant", who="rent2", on="/", role="worker", ttl="30s")
     site.sleep(5)
     site.rent.ask("agent_register")
     assert "/test/agents" in paths(site, "agent")
@@ -261,11 +268,12 @@ def test_its_ticket_is_for_its_own_subtree():
 
 def test_a_hint_advises_no_more_than_one_task_for_a_day(site):
     task = site.office.create("Page", under=INTERNAL)
-    site.cluster.converge()
-    with pytest.raises(mesh.Denied) as caught:
-        site.rent.update(task, set={"priority": 1})
-    assert caught.value.hint.endswith(f"mesh grant rent {task.id} --role worker --ttl 1d")
+    # Only a member that reads the task can name it.
+    site.cluster.invite("reader", under=PUBLIC, role="worker", reads_all=True)
+    with site.cluster.connect("reader") as reader, pytest.raises(mesh.Denied) as caught:
+        reader.update(task, set={"priority": 1})
+    assert caught.value.hint.endswith(f"mesh grant reader {task.id} --role worker --ttl 1d")
     for place in ("/", "/Wiki", INTERNAL):
-        with pytest.raises(mesh.Denied) as caught:
+        with pytest.raises((mesh.Denied, mesh.NotFound)) as caught:
             site.rent.create("Page", under=place)
         assert "mesh grant" not in caught.value.hint

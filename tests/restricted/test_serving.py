@@ -148,11 +148,21 @@ def test_a_new_grant_lets_the_worker_try_again(site):
     assert site.office.result(task, 120) == "Note"
 
 
+def test_a_path_that_is_missing_in_its_own_subtree_fails_the_task(site):
+    @site.app.handler(retries=0)
+    def article(task) -> None:
+        task.mesh.show(f"{PUBLIC}/Nothing")
+
+    site.serve("rent")
+    with pytest.raises(mesh.TaskFailed, match="no item matches"):
+        site.office.result(article.submit(site.office, None, under=PUBLIC), 60)
+
+
 def test_a_handlers_own_verdict_on_a_refusal_stands(site):
     @site.app.handler(retries=0)
     def article(task) -> None:
         try:
-            task.mesh.create("Note", under=INTERNAL)
+            task.mesh.create("Note", under="/Wiki")
         except mesh.Denied as error:
             raise mesh.Fail("not allowed") from error
 

@@ -8,6 +8,11 @@ from contextlib import suppress
 from typing import Any
 
 from mesh import MeshError, NotFound
+from mesh.node.node import Node
+from mesh.worknode.items.resolve import resolve
+from mesh.worknode.state.statehash import leaf
+from mesh.worknode.syntax.text import id_text
+from mesh.worknode.system.folders import is_created_in
 from tests.judging.history import ALL, History
 from tests.judging.ledger import FILE_NAME, digest, internal_errors, read_ledger
 from tests.judging.programs import key_of
@@ -135,14 +140,33 @@ def read_back(world: World) -> None:
 
     verdict = world.cluster.verdict()
     world.note("verdict", repeated=sorted({step for _, step in verdict.repeated}))
-    hashes = [person.session.ask("status")["state_hash"] for person in world.people.values()]
-    world.note("settled", hashes=hashes, awaited=[])
+    world.note("settled", hashes=[_state_hash(world, host) for host in world.people], awaited=[])
     for host in world.cluster.names:
         with suppress(FileNotFoundError):
             log = (world.cluster.home(host) / "node.log").read_text(errors="replace")
             for error, count in internal_errors(log).items():
                 world.note("internal_error", log=host, error=error, count=count)
     world.note("finished")
+
+
+def _state_hash(world: World, host: str) -> str:
+    """A restricted host counts as having the founder's state if its part of that is equal."""
+    is_restricted = host in world.scenario.get("restricted", ())
+    if is_restricted:
+        own, whole = (world.cluster._thread(it).call(_leaves) for it in (host, FOUNDER))
+        if differing := sorted(it for it in own.keys() | whole if own.get(it) != whole.get(it)):
+            return f"{host} differs in {differing[:5]}"
+    session = world.people[FOUNDER if is_restricted else host].session
+    return str(session.ask("status")["state_hash"])
+
+
+async def _leaves(node: Node) -> dict[str, object]:
+    """Return the hash of each item of the swarm, by its id."""
+    await node.seal()
+    store = node.replica.store
+    swarm = resolve(node.replica, SWARM)
+    items = (it for it in list(store.origins) if is_created_in(store, it, swarm))
+    return {id_text(it): leaf(store, it) for it in items if store.exists(it)}
 
 
 def _read_what_is_open(world: World) -> None:

@@ -126,6 +126,8 @@ def _events(twin: Twin) -> dict[str, Counter[str]]:
     found: dict[str, Counter[str]] = {it: Counter() for it in types}
     with twin.m.events(under=twin.swarm, types=types, cursor=0) as events:
         for event in events:
+            if event.type == "reset" and not any(found.values()):
+                continue  # A new member has adopted a pruning before it had any event.
             if event.title == _LAST:
                 # Each earlier change of a task's status counts as this event while it is blocked.
                 return found | {"task.blocked": Counter(set(found["task.blocked"]))}

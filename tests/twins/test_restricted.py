@@ -23,6 +23,8 @@ class Invited(Feature):
 
     def open_service(self, cluster):
         service = super().open_service(cluster)
+        # Both meshes are encrypted, so that only the member differs.
+        cluster._ticket(under=service)
         cluster.invite(NODE, under=service if self.is_restricted else None, role="root")
         return service
 
@@ -30,8 +32,11 @@ class Invited(Feature):
 class Restricted(Invited):
     is_restricted = True
     may_differ = (
-        MayDiffer("The grant has another scope", "audit.chains.*.on.*"),
-        MayDiffer("The subtree has the folder `_mesh`", "metrics.mesh_worknodes"),
+        MayDiffer(
+            "The grant has another scope, and reads only that",
+            "audit.chains.*.on.* audit.chains.*.allows audit.chains.*.caveats",
+        ),
+        MayDiffer("A full reader also writes copies of profiles", "audit.entries.*"),
         MayDiffer(
             "Landers and saved views have names that hold in the whole mesh",
             "lander_assume.* view_save.*",
@@ -40,8 +45,8 @@ class Restricted(Invited):
     )
 
 
-#: These write settings or records of the whole mesh.
-MESH_WIDE = {"app_open", "kind_add", "project_mode", "view_save"}
+#: These write settings or records of the whole mesh, or let another machine read it.
+MESH_WIDE = {"app_open", "invite", "kind_add", "project_mode", "view_save"}
 
 
 def require_alike(plain, other):

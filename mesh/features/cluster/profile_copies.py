@@ -2,7 +2,8 @@
 Writes the copies of profiles that restricted members read (`mesh.worknode.system.profile_copies`).
 
 Each node copies its own profile, at once, since the other side of a split relies on the shares that
-it knows. One full reader stands in for the members that are away, or may not write there.
+it knows. One full reader makes the first copy of all, and then stands in for the members that
+are away, or may not write there.
 
 A field is copied only if `_FIELDS` has a rule for it. A worker is copied only if it may take tasks
 of the subtree, and without anything that it says of other tasks.
@@ -38,7 +39,7 @@ from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text
 from mesh.worknode.system import node_profile
 from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
 from mesh.worknode.system.node_profile import own_scope, profile_id
-from mesh.worknode.system.profile_copies import BLOCKED, FOLDER, copy_name
+from mesh.worknode.system.profile_copies import BLOCKED, COMPLETE, FOLDER, copy_name
 
 #: A copy also depends on the tree, so it is made again this often although the profile is the same.
 _STALE_MS: Final = 60_000
@@ -156,7 +157,7 @@ _FIELDS: Final[dict[str, Callable[[_Copy, str], Json]]] = {
 
 @define(eq=False)
 class _Sources:
-    """For each subtree and member: the state of the profile when this node last copied it."""
+    """For each subtree and member: the profile and its copy when this node last compared them."""
 
     seen: dict[tuple[WorknodeId, NodeKey], object] = field(factory=dict)
 
@@ -172,16 +173,19 @@ async def update_copies(node: Node) -> None:
         it for it in _restricted_subtrees(node) if _copies_own(node, node.node_key, it)
     ]:
         is_stand_in = _stand_in(node, subtree) == node.node_key
+        store = node.replica.store
+        is_new = not store.value(folder_named(store, FOLDER, subtree), NS_PLAIN, COMPLETE)
         for member in permanent_members(node.replica.entry_store):
-            if member == node.node_key or (is_stand_in and not _copies_own(node, member, subtree)):
+            is_for_other = is_stand_in and (is_new or not _copies_own(node, member, subtree))
+            if member == node.node_key or is_for_other:
                 await _update_copy(node, member, subtree)
         if is_stand_in:
-            await _write(node, subtree, {BLOCKED: _blocked(node, subtree)})
+            await _write(node, subtree, {BLOCKED: _blocked(node, subtree), COMPLETE: True})
         await slices.next()
 
 
 def _restricted_subtrees(node: Node) -> list[WorknodeId]:
-    """Return the subtrees of the restricted grants that are in force, also those of tickets."""
+    """Return the subtrees of the restricted grants that are in force."""
     ledger = node.replica.entry_store.ledger
     store = node.replica.store
     wall_ms = node.now().wall_ms
@@ -212,7 +216,9 @@ async def _update_copy(node: Node, member: NodeKey, subtree: WorknodeId) -> None
     store = node.replica.store
     if is_created_in(store, own_scope(store, member), subtree):
         return  # The subtree's readers have the profile itself.
-    cells = (store.register(profile_id(store, member), NS_SELF, name) for name in _FIELDS)
+    folder = folder_named(store, FOLDER, subtree)
+    cells = [store.register(profile_id(store, member), NS_SELF, name) for name in _FIELDS]
+    cells += (store.register(folder, NS_PLAIN, copy_name(member, name)) for name in _FIELDS)
     source = [cell and cell.hlc for cell in cells], node.now().mono_ms // _STALE_MS
     seen = node.services.get(_Sources).seen
     if seen.get((subtree, member)) != source:

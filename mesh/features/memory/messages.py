@@ -28,6 +28,7 @@ from mesh.features.memory.index import knowledge_index, memory_index
 from mesh.operations.args import InboxArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.replica.rights import may_read
 from mesh.triggers.effects import PERSON
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import kind_of
@@ -115,7 +116,24 @@ async def send(
     if correction is not None:
         writes.append(SetRegister(message, NS_PLAIN, CORRECTION, from_json(correction)))
     await context.submit(writes)
+    if names := _unable_to_read(context, address, scope):
+        context.warn(f"the message does not reach {', '.join(names)}, which may not read it")
     return message_view(context, message)
+
+
+def _unable_to_read(context: Context, address: str, scope: WorknodeId) -> list[str]:
+    """Name the restricted members that a message in the subtree *scope* is also meant for."""
+    replica = context.node.replica
+    store = replica.store
+    wall_ms = context.node.now().wall_ms
+    item = store.root if address == EVERYBODY else id_bytes(address)
+    names = []
+    for member, subtrees in store.scopes.restricted.items():
+        is_meant = address == member.hex() or any(item in store.ancestors(it) for it in subtrees)
+        is_present = is_meant and replica.entry_store.readers.of(member, wall_ms)
+        if is_present and not may_read(replica, member, scope, wall_ms):
+            names.append(context.labels()(member) or member.hex()[:8])
+    return sorted(names)[:_NAMESAKES_MAX]
 
 
 def _scope_for(context: Context, address: str) -> WorknodeId:
@@ -166,11 +184,13 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
             return _living(context, text, found)[:2]
     try:
         return id_text(resolve(replica, text)), text
-    except NotFound:
-        raise NotFound(
+    except NotFound as error:
+        unnamed = NotFound(
             f"no recipient is named {text!r:.80}",
             hint="name an agent (mesh agents), a machine (mesh peers), a task, @PERSON, or all",
-        ) from None
+        )
+        unnamed.is_of_grants = error.is_of_grants
+        raise unnamed from None
 
 
 def _living(context: Context, text: str, namesakes: list[_Recipient]) -> _Recipient:

@@ -21,6 +21,7 @@ from mesh.operations.args import WorkerListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
+from mesh.replica.rights import may_read
 from mesh.swarm.regions import still_idle
 from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
 from mesh.worknode.syntax.text import id_text, iso
@@ -184,7 +185,7 @@ class Machine:
             return 0
         free = max(0, (worker.status.jobs or 1) - len(self._claims_of(worker)))
         node = self._node
-        if node.node_key not in node.replica.store.scopes.restricted:
+        if may_read(node.replica, node.node_key, worker.subtree, node.now().wall_ms):
             return free
         # The worker may be busy with tasks that this node cannot see.
         beat = node.beats.last_beat(self._author)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -23,6 +23,10 @@ from mesh.worknode.state.finished_tasks import BLOCKS, DEPENDS_ON
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog.backlog import Backlog
+
+_UNSEEN_SUBTASKS: Final = Obstacle(
+    WaitReason.REFERRAL, "lies above this machine's subtree, so only a full reader can start it"
+)
 
 
 @define(eq=False)
@@ -217,8 +221,17 @@ class Links:
             if pruned := tuple(filter(self.is_pruned, needs)):
                 return Obstacle(WaitReason.PRUNED, "needs the result of a pruned task:", pruned)
             return Obstacle(WaitReason.DEPENDENCIES, "waits for", needs)
-        below = self.open_subtasks(node)
-        return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below) if below else None
+        if below := self.open_subtasks(node):
+            return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below)
+        is_unclear = self._tasks.store.scopes.restricted and self.may_have_unseen_subtasks(node)
+        return _UNSEEN_SUBTASKS if is_unclear else None
+
+    def may_have_unseen_subtasks(self, node: WorknodeId) -> bool:
+        """Whether this node is a restricted member, and the item lies above its subtrees."""
+        store = self._tasks.store
+        subtrees = store.scopes.restricted.get(store.author, ())
+        is_above = any(node in store.ancestors(it) for it in subtrees)
+        return is_above and not store.authorization_origins().is_within(node, subtrees)
 
     def is_pruned(self, need: WorknodeId) -> bool:
         """Whether an item that a task waits for is a stub, or has yet to get one."""

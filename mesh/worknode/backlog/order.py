@@ -213,6 +213,8 @@ class Order:
             return False
         if row.restarted_era is not None or self._tasks.is_given_up(row):
             return False
+        if self._tasks.store.scopes.restricted and self._tasks.links.may_have_unseen_subtasks(node):
+            return False
         return not self._tasks.links.indexed_needs(node) and not (
             row.part and self._tasks.links.open_subtasks(node)
         )

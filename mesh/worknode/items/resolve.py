@@ -81,8 +81,21 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
     if not matches:
         if (spent := spent_id(store, text)) is not None:
             raise pruned_error(store, spent)
-        raise not_found(store, f"no item matches {text!r:.200}", _HINT)
+        message = f"no item matches {text!r:.200}"
+        if store.author in store.scopes.restricted and _may_be_outside(replica, text):
+            raise NotFound.of_grants(f"{message} in the part that this machine reads", hint=_HINT)
+        raise not_found(store, message, _HINT)
     return _single_match(replica, text, matches)
+
+
+def _may_be_outside(replica: Readable, text: str) -> bool:
+    """Whether a name that matches nothing may be that of an item which this node cannot read."""
+    store = replica.store
+    parts = [part for part in text.split("/") if part]
+    paths = (_by_path(replica, parts[:length], searchable) for length in range(1, len(parts)))
+    subtrees = store.scopes.restricted[store.author]
+    origins = store.authorization_origins()
+    return not any(origins.is_within(item, subtrees) for found in paths for item in found)
 
 
 def resolve_archived(replica: Readable, text: str) -> WorknodeId:

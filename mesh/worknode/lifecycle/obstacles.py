@@ -185,7 +185,7 @@ def column_of(obstacle: Obstacle | None) -> Column:
         return "claimed"
     if obstacle.reason in {WaitReason.DEFERRED, WaitReason.SLEEPING}:
         return "later"
-    if obstacle.reason is WaitReason.RECEIVING:
+    if obstacle.reason in {WaitReason.RECEIVING, WaitReason.REFERRAL}:
         return "waiting"
     if obstacle.reason is WaitReason.PRUNED:
         return "stuck"

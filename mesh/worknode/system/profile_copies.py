@@ -17,11 +17,13 @@ from capability.ops import NS_PLAIN
 from crdt.cells import RegisterCell
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, id_bytes, to_json
-from mesh.worknode.system.folders import folder_named
+from mesh.worknode.system.folders import folder_named, is_created_in
 
 FOLDER: Final = "machines"
 #: The folder's list of the items, in its subtree or above it, that an item outside `blocks`.
 BLOCKED: Final = "_blocked"
+#: Set once the folder has had a copy of every profile.
+COMPLETE: Final = "_is_complete"
 _KEY_BYTES: Final = 16
 
 
@@ -53,6 +55,13 @@ def with_copies(store: Store, author: NodeKey, name: str, value: Json) -> Json:
                 # A worker that serves several of this node's subtrees is in the copy of each.
                 value = [*known, *(row for row in copy if row not in known)]
     return value
+
+
+def lacks_copies(store: Store, item: WorknodeId) -> bool:
+    """Whether this node is restricted, and may not know the workers that serve *item* yet."""
+    subtrees = store.scopes.restricted.get(store.author, ())
+    folders = [folder_named(store, FOLDER, it) for it in subtrees if is_created_in(store, item, it)]
+    return bool(folders) and not any(store.value(it, NS_PLAIN, COMPLETE) for it in folders)
 
 
 def blocked_from_outside(store: Store, reader: NodeKey) -> set[WorknodeId]:

@@ -82,7 +82,10 @@ class Exclusive(Feature):
     def set_up(self):
         founder = self.world.founder
         hosts = self.world.cluster.names
-        founder.ask("voters_add", who=FOUNDER, others=hosts[1:] if len(hosts) > 2 else [])
+        others = hosts[1:] if len(hosts) > 2 else []
+        # A restricted host can vote only in what it reads.
+        under = SWARM if self.world.scenario.get("restricted") else None
+        founder.ask("voters_add", who=FOUNDER, others=others, under=under)
         fields = {"exclusive": "always"}
         self._swarm = founder.create("Vault", kind="swarm", under=SWARM, set=fields).id
 

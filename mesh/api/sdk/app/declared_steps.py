@@ -35,7 +35,7 @@ from mesh.api.sdk.typed.annotations import NO_ANNOTATION, Unresolved, hint_of, n
 from mesh.api.sdk.typed.converter import Converter, Role
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
-from mesh.core.errors import Denied, Mistake, UsageError
+from mesh.core.errors import Denied, Mistake, NotFound, UsageError
 
 #: The pause between tries doubles up to this.
 DELAY_S_MAX: Final = 60.0
@@ -49,6 +49,10 @@ type _Errors = type[Exception] | tuple[type[Exception], ...]
 _STABLE: Final = (str, int, float, Decimal, UUID, date, Enum, PurePath, NoneType)
 #: A placeholder with an attribute or an index, as in `{order.id}`.
 _PART_OF_OBJECT: Final = re.compile(r"\{(\w+)[.\[][^{}]*\}")
+
+
+def _is_never_retried(error: BaseException) -> bool:
+    return isinstance(error, _NEVER_RETRIED) or (isinstance(error, NotFound) and error.is_of_grants)
 
 
 @frozen
@@ -75,8 +79,7 @@ class _Tries:
         scope = SCOPE.get()
         has_inner_steps = scope is not None and scope.has_calls
         is_retried = all(
-            isinstance(it, self.retry_on) and not isinstance(it, _NEVER_RETRIED)
-            for it in members(error)
+            isinstance(it, self.retry_on) and not _is_never_retried(it) for it in members(error)
         )
         may_repeat_effect = self.no_effect is not None and not self.had_no_effect(error)
         if failures > self.retries or has_inner_steps or not is_retried or may_repeat_effect:

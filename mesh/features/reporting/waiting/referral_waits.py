@@ -13,7 +13,9 @@ from mesh.features.tasks.claiming.referrals import (
     LACKS_READER,
     LINK_HINT,
     UNLINKED,
+    WITHOUT_COPIES,
     Decisions,
+    awaits_copies,
     needs_referral,
     refusal_obstacle,
 )
@@ -26,6 +28,8 @@ _ASK: Final = "a member that reads everything sees more: mesh why TASK"
 
 def referral_wait(context: Context, task: WorknodeId) -> Wait | None:
     node = context.node
+    if awaits_copies(node, task):
+        return new_wait(CODE, f"it {WITHOUT_COPIES.why}", LINK_HINT, needs_person=False)
     if needs_referral(context, node.node_key, task):
         return _own_wait(context, task)
     for member in publishers(node, LACKS_READER):

@@ -24,7 +24,7 @@ from crdt.classes import define, field
 from mesh.core.bounded import put_newest
 from mesh.core.errors import BackPressure, MeshError, Precondition
 from mesh.core.inputs import Barrier, Quorum, Refer
-from mesh.features.budgets.spending import budget_of
+from mesh.features.budgets.spending import budget_of, is_hard
 from mesh.features.policy.starts import rate_of
 from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
@@ -37,7 +37,7 @@ from mesh.worknode.items.task_families import payer_of, with_payers
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.lifecycle.obstacles import Obstacle, WaitReason
 from mesh.worknode.lookup.names import short_id
-from mesh.worknode.system.profile_copies import blocked_from_outside
+from mesh.worknode.system.profile_copies import blocked_from_outside, lacks_copies
 
 #: A refused task is referred again after a quarter of the time for which it has been refused, but
 #: within these bounds. Guesses.
@@ -62,6 +62,9 @@ UNLINKED: Final = Obstacle(
     WaitReason.REFERRAL,
     "needs a yes from a full reader, for a limit or task outside this machine's subtree, and this "
     "machine has no link to one",
+)
+WITHOUT_COPIES: Final = Obstacle(
+    WaitReason.REFERRAL, "waits until a full reader has told this machine of the others' shares"
 )
 #: A field of a restricted member's profile: it hears full readers, but has no link to one.
 LACKS_READER: Final = "_lacks_reader"
@@ -256,11 +259,22 @@ async def require_yes(context: Context, task: WorknodeId, *, is_done: bool = Fal
     )
 
 
+def awaits_copies(node: Node, task: WorknodeId) -> bool:
+    """Whether this node has just got the subtree of a task that may be in another's share."""
+    store = node.replica.store
+    if not lacks_copies(store, task):
+        return False
+    is_shared = node.tasks.settings.shared_since_ms(store.ancestors(task)) is not None
+    return is_shared or is_hard(store, task)
+
+
 def referral_obstacle(context: Context, task: WorknodeId) -> Obstacle | None:
-    """Return why this node does not refer *task* now, although it would have to."""
+    """Return what this node lacks of a full reader, for which it passes over *task* now."""
     node = context.node
     if reads_all(node.replica, node.node_key, node.now().wall_ms):
         return None
+    if awaits_copies(node, task):
+        return WITHOUT_COPIES
     decisions = node.services.get(Decisions)
     if not decisions.readers(node):
         return UNLINKED if needs_referral(context, node.node_key, task) else None
