@@ -44,7 +44,7 @@ from mesh.storage.home import Home, default_home
 from mesh.storage.replacing import replace_file
 from mesh.transport.routes import Routes
 from mesh.worknode.syntax.text import iso
-lazy from mesh.features.cluster.handover import hand_over
+lazy from mesh.features.cluster.handover import hand_over, has_taker
 lazy from mesh.node.ticket_exchange import ticket_for
 
 _POLL_S: Final = 0.05
@@ -417,7 +417,8 @@ async def _hand_over(node: Node, timeout_s: float) -> None:
     deadline_s = trio.current_time() + timeout_s
     must_wait = is_ephemeral(node.replica, node.node_key)
     while True:
-        left = await hand_over(node, min(CONTACT_S_MAX, deadline_s - trio.current_time()))
+        wait_s = min(CONTACT_S_MAX, deadline_s - trio.current_time())
+        left = await hand_over(node, wait_s, stays=not must_wait)
         if left["done"]:
             return
         if node.replica.writer.session_grants.revocation() is not None:
@@ -426,8 +427,7 @@ async def _hand_over(node: Node, timeout_s: float) -> None:
                 f"runs: mesh adopt {node.node_key.hex()[:8]}"
             )
             return
-        has_keeper = any(not is_ephemeral(node.replica, peer) for peer in node.hellos())
-        if trio.current_time() >= deadline_s or not (must_wait or has_keeper):
+        if trio.current_time() >= deadline_s or not (must_wait or await has_taker(node, left)):
             break
         await trio.sleep(_POLL_S)
     writes = ["its latest writes"] if left["writes"] else []

@@ -15,7 +15,7 @@ from mesh.core.inputs import Confirm
 from mesh.core.workers import HANDOVER_S
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import sole_copies
-from mesh.features.files.retention import is_permanent
+from mesh.features.files.retention import is_permanent, readers_among
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.args import HandoverArgs
@@ -23,6 +23,7 @@ from mesh.operations.context import Context
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.transient import is_ephemeral
 from mesh.storage.worker_registry import registrations
+from mesh.worknode.outputs.files import FileRecord
 
 _POLL_S: Final = 0.1
 #: Permanent members to which a link is opened, since a node of a large mesh may have none.
@@ -51,11 +52,12 @@ class _Acknowledged:
     heads: tuple[int, int] = (0, 0)
 
 
-async def hand_over(node: Node, timeout_s: float = HANDOVER_S) -> Handover:
+async def hand_over(node: Node, timeout_s: float = HANDOVER_S, *, stays: bool = False) -> Handover:
     """
     Wait up to *timeout_s* until permanent members have this node's writes, files and logs.
 
-    A timeout is no error: the result says what is left. A revoked node does not wait.
+    A timeout is no error: the result says what is left. A revoked node does not wait. One that
+    *stays* a member keeps the files that no other member may read.
     """
     deadline_s = trio.current_time() + timeout_s
     compared_s = -math.inf
@@ -70,13 +72,30 @@ async def hand_over(node: Node, timeout_s: float = HANDOVER_S) -> Handover:
             if _has_sole_writes(node) and trio.current_time() > compared_s + 1:
                 compared_s = trio.current_time()
                 await node.sync_now()
-        files = [record.name for record in await sole_copies(node)]
+        sole = await sole_copies(node)
+        files = [record.name for record in sole if not stays or _has_reader(node, record)]
         writes = _has_sole_writes(node)
         is_done = not (writes or files)
         is_revoked = node.replica.writer.session_grants.revocation_reason()
         if is_done or is_revoked or trio.current_time() >= deadline_s:
             return {"done": is_done, "writes": writes, "files": files}
         await trio.sleep(_POLL_S)
+
+
+def _has_reader(node: Node, record: FileRecord) -> bool:
+    """Whether another member may ever take a file, which those of other subtrees may not."""
+    ledger = node.replica.entry_store.ledger
+    if not ledger.links.has_restricted:
+        return True
+    return bool(readers_among(node, frozenset(ledger.members()) - {node.node_key}, record.id))
+
+
+async def has_taker(node: Node, left: Handover) -> bool:
+    """Whether a linked permanent member may take some of what is *left*."""
+    peers = frozenset(it for it in node.hellos() if not is_ephemeral(node.replica, it))
+    if left["writes"] or not peers:
+        return bool(peers)
+    return any(readers_among(node, peers, record.id) for record in await sole_copies(node))
 
 
 async def _ask_peers(node: Node) -> None:
