@@ -11,15 +11,17 @@ import sqlite3
 import zlib
 from contextlib import closing, suppress
 from contextvars import ContextVar
+from itertools import takewhile
 
 import mesh
 from capability import boxes, envelopes
 from mesh.channel import Channel, Message
+from mesh.features.imports.items import Item, pack
 from mesh.operations.specs import OPERATIONS
 from mesh.testing import Cluster
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, Call, calls_of_operation
 
-_CANARY = re.compile(rb"canary([a-z_0-9]+?)end", re.IGNORECASE)
+_CANARY = re.compile(rb"canary([a-z_0-9]+?)zz", re.IGNORECASE)
 _BASE64 = re.compile(rb"[A-Za-z0-9+/]{24,}={0,2}")
 _ZLIB = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
 
@@ -30,7 +32,7 @@ NOT_CALLED = {
 }
 #: The texts that the security page lists as visible: names of members, sessions and roles, the
 #: reasons of revocations, and the root's own fields.
-VISIBLE = {"rename", "role", "restrict", "revoke", "token_create", "kind_add"}
+VISIBLE = {"invite", "grant", "rename", "role", "restrict", "revoke", "token_create", "kind_add"}
 #: Values with which more calls are accepted than with the generated ones.
 _VALUES = {
     **dict.fromkeys(("commit", "base", "delivered", "tree", "head", "onto"), "a" * 40),
@@ -48,11 +50,51 @@ _VALUES = {
     "timeout": "0s",
     "when": "priority = 4",
 }
+_TRIGGER = {"type": "event", "when": "priority = 4", "create": "Task", "name": None}
+#: What single operations need besides.
+_ARGUMENTS = {
+    "trigger_add": _TRIGGER,
+    "escalation_set": {"whom": ["office"], "on": PARENT},
+    "gate_add": {"review": "Is it right?"},
+    "plan_add": {"keep": ["file"]},
+    "budget_set": {"cost": 1},
+    "change_begin": {"target": "main", "via": "origin"},
+    "import_items": {"name": "list"},
+    "file_read": {"file": TARGET},
+    "file_show": {"file": TARGET},
+    "search": {"text": "canary"},
+    "recall": {"text": "canary"},
+}
+_CHANGE = {"repository": "b" * 40, "base": "c" * 40, "commit": "a" * 40}
+_CLAIMED = (Call("claim", {"node": TARGET}),)
+_BEGUN = (
+    *_CLAIMED,
+    Call(
+        "change_begin", {"node": TARGET, "repository": "b" * 40, "target": "main", "via": "origin"}
+    ),
+)
+_DELIVERED = (
+    *_BEGUN,
+    Call("change_record", {"node": TARGET, **_CHANGE}),
+    Call("done", {"node": TARGET, "commit": "a" * 40}),
+)
+#: The calls that prepare the task of an operation. By default it is claimed.
+_PREPARATIONS = {
+    **dict.fromkeys(("claim", "steal", "loop_take", "worker_claim"), ()),
+    "answer": (*_CLAIMED, Call("ask", {"node": TARGET, "text": "Which?"})),
+    "change_record": _BEGUN,
+    **dict.fromkeys(("landing_claim", "landing_wait", "review"), _DELIVERED),
+    **dict.fromkeys(
+        ("landing_receipt", "landing_reject", "landing_hold", "landing_accept"),
+        (*_DELIVERED, Call("landing_claim", {"node": TARGET, "commit": "a" * 40})),
+    ),
+}
 #: These arguments take their text inside a document.
 _FORMS = {
     "json": json.dumps,
     "plan": lambda text: json.dumps([{"title": text}]),
     "base64": lambda text: base64.b64encode(text.encode()).decode(),
+    "items": lambda text: base64.b64encode(pack([Item(text, text, "task")])).decode(),
     "condition": lambda text: f"title = {text}",
 }
 _FORM_OF = {
@@ -60,49 +102,61 @@ _FORM_OF = {
     **dict.fromkeys(("plan", "subtasks"), "plan"),
     **dict.fromkeys(("when", "where"), "condition"),
     "content": "base64",
+    "import_items.content": "items",
 }
 
 
 def canary(*names):
-    return f"canary{'_'.join(names)}end"
+    return f"canary{'_'.join(names)}zz"
+
+
+def _plain_arguments(operation):
+    """Return arguments that are likely to be accepted, and that name no path and no program."""
+    names = {it.name: it for it in operation.arguments}
+    args = next(calls_of_operation(operation)).args
+    args = {it: args[it] for it in args if not names[it].is_path and it not in {"spawn", "run"}}
+    for name, value in _VALUES.items():
+        if name in args or (name in names and name in {"seconds", "timeout"}):
+            args[name] = 0 if names[name].type == "number" else value
+    return args | _ARGUMENTS.get(operation.name, {})
 
 
 def planting_calls(operation, stage):
     """Yield a call of *operation* for each text argument, with a canary in that argument."""
-    names = {it.name: it for it in operation.arguments}
-    base = next(calls_of_operation(operation)).args
-    base = {name: value for name, value in base.items() if not names[name].is_path}
-    for name, value in _VALUES.items():
-        if name in base or (name in names and name in {"seconds", "timeout"}):
-            base[name] = 0 if names[name].type == "number" else value
-    # No call starts a program.
-    base = {name: value for name, value in base.items() if name not in {"spawn", "run"}}
+    base = _plain_arguments(operation)
     for argument in operation.arguments:
-        if argument.is_path or argument.choices or argument.name == "spawn":
+        name = argument.name
+        if argument.is_path or argument.choices or name == "spawn":
             continue
-        text = canary(operation.name, argument.name, stage)
+        text = canary(operation.name, name, stage)
         values = {"text": [text], "texts": [[text]], "pairs": [{text: text}]}.get(argument.type, [])
-        if argument.type == "text" and argument.name in _FORM_OF:
-            values.append(_FORMS[_FORM_OF[argument.name]](text))
-        yield from (Call(operation.name, base | {argument.name: it}) for it in values)
+        form = _FORM_OF.get(f"{operation.name}.{name}") or _FORM_OF.get(name)
+        if form and argument.type == "text":
+            values.append(_FORMS[form](text))
+        yield from (Call(operation.name, base | {name: it}) for it in values)
 
 
-def plant(m, project, stage):
-    """Try each such call on a task of its own below *project*."""
-    for operation in OPERATIONS.values():
+def plant(m, project, stage, operations):
+    """Try each such call below *project*. After one is accepted, the next gets a new task."""
+    for operation in map(OPERATIONS.get, operations):
         if operation.name in NOT_CALLED | VISIBLE:
             continue
+        is_read = operation.effect == "read"
+        ids = dict.fromkeys((TARGET, PARENT, ELSEWHERE), project.id) if is_read else None
         for call in planting_calls(operation, stage):
-            ids = dict.fromkeys((TARGET, PARENT, ELSEWHERE), project.id)
-            if operation.effect != "read":
-                # An earlier call may have paused its folder, or given it a gate.
-                folder = m.create("Folder", kind="project", under=project)
-                task = m.create("Task", under=folder)
-                if operation.name not in {"claim", "ready", "steal", "loop_take", "worker_claim"}:
-                    m.ask("claim", node=task.id)
-                ids |= {TARGET: task.id, PARENT: folder.id}
+            ids = ids or _new_target(m, project, operation)
             with suppress(mesh.MeshError):
                 m.ask(call.name, **call.with_ids(ids).args)
+                ids = ids if is_read else None
+
+
+def _new_target(m, project, operation):
+    # A call may pause the folder, or give it a gate.
+    folder = m.create("Folder", kind="project", under=project)
+    ids = {TARGET: m.create("Task", under=folder).id, PARENT: folder.id, ELSEWHERE: project.id}
+    for call in _PREPARATIONS.get(operation.name, _CLAIMED):
+        m.ask(call.name, **call.with_ids(ids).args)
+    return ids
 
 
 def answers(m, items):
@@ -111,17 +165,11 @@ def answers(m, items):
     for operation in OPERATIONS.values():
         if operation.effect == "write" or operation.name in NOT_CALLED | VISIBLE:
             continue
-        args = next(calls_of_operation(operation)).args
-        names = {it.name: it for it in operation.arguments}
-        args = {name: value for name, value in args.items() if not names[name].is_path}
-        for name in names.keys() & {"seconds", "timeout"}:
-            args[name] = "0s" if names[name].type == "text" else 0
-        args |= {"text": "canary"} if operation.name in {"search", "recall"} else {}
-        args |= {"file": TARGET} if operation.name in {"file_read", "file_show"} else {}
-        for item in items:
-            call = Call(operation.name, args).with_ids(dict.fromkeys((TARGET, PARENT), item))
+        call = Call(operation.name, _plain_arguments(operation))
+        aimed = (call.with_ids(dict.fromkeys((TARGET, PARENT), it)).args for it in items)
+        for args in {json.dumps(it): it for it in aimed}.values():
             try:
-                texts.append(json.dumps(m.ask(call.name, **call.args), default=str))
+                texts.append(json.dumps(m.ask(call.name, **args), default=str))
             except mesh.MeshError as error:
                 texts.append(f"{error.message} {error.hint}")
     return "\n".join(texts).encode()
@@ -166,10 +214,17 @@ def _unpacked(blob, depth):
     streams = [(1, -zlib.MAX_WBITS), *((it.start(), zlib.MAX_WBITS) for it in _ZLIB.finditer(blob))]
     for start, wbits in streams:
         with suppress(zlib.error):
-            yield from _unpacked(zlib.decompressobj(wbits).decompress(view[start:]), depth - 1)
+            yield from _unpacked(_inflated(view[start:], wbits), depth - 1)
     for text in _BASE64.findall(blob):
         with suppress(ValueError):
             yield from _unpacked(base64.b64decode(text), depth - 1)
+
+
+def _inflated(data, wbits):
+    """Read in pieces, since zlib would copy all that follows the stream."""
+    inflater = zlib.decompressobj(wbits)
+    pieces = (data[at : at + 4_096] for at in range(0, len(data), 4_096))
+    return b"".join(map(inflater.decompress, takewhile(lambda _: not inflater.eof, pieces)))
 
 
 def tap(monkeypatch, name):

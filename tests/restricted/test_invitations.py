@@ -1,14 +1,22 @@
 """An invitation for one subtree restricts reading, and no later grant undoes that unasked."""
 
 from contextlib import ExitStack
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 import mesh
+from capability.bodies import READS_SCOPES
+from mesh.features.cluster.handover import hand_over, has_taker
 from mesh.node.clock import wall_ms
+from mesh.node.pairing import PairingListener
 from mesh.node.rekey import rekey_home
+from mesh.node.setup import read_ticket
 from mesh.storage import Home
 from mesh.testing import Cluster
+from tests.mesh.features.members import mesh_of
 from tests.restricted.site import open_site
 
 pytestmark = pytest.mark.full
@@ -205,3 +213,41 @@ def test_a_new_key_needs_a_restricted_ticket(site):
 
     with site.cluster.connect("rent") as rent:
         assert (sees(rent, PUBLIC), sees(rent, INTERNAL)) == (True, False)
+
+
+async def test_an_approval_restricts_like_a_ticket(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as members:
+        anna, ben = members.anna, await members.join("ben")
+        project = await anna.new("Client", kind="project")
+        await members.agree(anna, ben)
+        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        tickets = []
+
+        async def confirm(*_):
+            return True
+
+        async def ask():
+            tickets.append(await PairingListener(confirm).ticket(listeners))
+
+        request = SimpleNamespace(name="carl", address=listeners[0].socket.getsockname())
+        monkeypatch.setattr(type(anna.node), "requests", (request,))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask)
+            with pytest.raises(mesh.Precondition, match="keeper"):
+                await ben.do("approve", under=project)
+            code = (await anna.do("approve", under=project))["code"]
+            admitted = await anna.do("approve", under=project, code=code)
+
+        assert (admitted["reads"], admitted["converted"]) == (["/acme/Client"], True)
+        assert READS_SCOPES in read_ticket(tickets[0])[1].grant.caveats
+
+
+def test_a_program_does_not_wait_for_a_copy_that_no_member_may_take(site):
+    task = site.office.create("Salary", under=INTERNAL)
+    site.office.attach(task, data=b"secret", name="file")
+    site.cluster.converge()
+    office = site.cluster._thread("office")
+
+    assert office.call(partial(hand_over, timeout_s=10, stays=True))["done"]
+    left = office.call(partial(hand_over, timeout_s=10))
+    assert (left["files"], office.call(partial(has_taker, left=left))) == (["file"], False)
