@@ -322,7 +322,8 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         has_log = status["member"] and any(peer["in_sync"] for peer in status["peers"])
         if has_log and not status.get("key_wait"):
             keys = ("mesh_id", "node_id", "entries", "worknodes", "state_hash")
-            return {key: status[key] for key in keys} | {"reads": status.get("reads", ["/"])}
+            is_restricted = status.get("reads", ["/"]) != ["/"]
+            return {key: status[key] for key in ((*keys, "reads") if is_restricted else keys)}
         waited_s = time.monotonic() - began_s
         raise_refusal(status, waited_s)
         if waited_s >= timeout_s:
@@ -358,7 +359,7 @@ def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool
 def _welcome(data: dict[str, Any]) -> str:
     # A restricted member's state differs from the others', so its hash would only mislead.
     state = f"state {data['state_hash'][:16]}"
-    if data["reads"] != ["/"]:
+    if "reads" in data:
         state = f"reads {one_line(', '.join(data['reads']))}"
     return (
         f"✓ joined mesh {data['mesh_id'][:8]} as node {data['node_id'][:8]}: "
