@@ -31,6 +31,7 @@ _NODE_FILES: Final = (
     OPTIONS_FILE,
     "tokens.json",
     "node.log",
+    "birth",
     "index.db-shm",
     "index.db-wal",
     "index.db",
