@@ -42,7 +42,7 @@ class _FirstContact:
 
 def is_catching_up(node: Node) -> bool:
     """Whether claims must wait for news from a peer."""
-    if node.prunings.holds_claims():
+    if node.prunings.holds_claims() or node.replica.entry_store.rereading is not None:
         return True
     return bool(node.catch_ups.awaited(node.now().mono_ms)) or _awaits_contact(node)
 

@@ -12,6 +12,7 @@ from mesh.core.effects import Log
 from mesh.core.errors import Unavailable
 from mesh.core.writes import SetRegister
 from mesh.replica.pruning.choice import Floors
+from mesh.replica.state import late_keys
 from mesh.replica.state.causality import heads_of
 from tests.encrypted import replicas as r
 from tests.encrypted.replicas import DAY_MS, World, add, deliver, keychain_of, title_of
@@ -204,3 +205,22 @@ def test_a_clock_that_is_set_back_begins_no_epoch(world):
         add(world.anna, world.website, f"page {number}")
         r.take_turn(world.anna)
     assert len(keychain_of(world.anna).held) == 1
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_further_subtree_is_read_in_slices_also_across_a_kill(world, monkeypatch, is_killed):
+    monkeypatch.setattr(late_keys, "SLICE_BOXES", 4)
+    carl = world.member("carl", world.website)
+    tasks = [add(world.anna, world.payroll, f"task {number}") for number in range(12)]
+    world.settle()
+    r.grant(world.anna, carl.signer.public, world.payroll)
+    r.take_turn(world.anna)
+    deliver(world.anna, carl)
+    assert carl.replica.key_wait() and title_of(carl, tasks[-1]) is None
+    carl.run(carl.replica.snapshot(least=0))
+    if is_killed:
+        carl.reload()
+    for _ in range(10):
+        carl.run(carl.replica.finish())
+    world.check()
+    assert carl.replica.entry_store.saved_n and carl.replica.entry_store.touching(tasks[-1])

@@ -34,8 +34,14 @@ from mesh.replica.pruning.exchange import IDS_MAX
 from mesh.replica.pruning.set_aside import set_aside_stubs
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state import arrivals, snapshot
-from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED, EntryStore
+from mesh.replica.state.entry_store import (
+    META_BOOTSTRAP_FAILED,
+    META_UNOPENED,
+    META_UNVERIFIED,
+    EntryStore,
+)
 from mesh.replica.state.eviction import prepare_snapshot
+from mesh.replica.state.late_keys import read_again
 from mesh.replica.state.load import empty_entry_store, read_proof
 from mesh.replica.write.stubs import LateWrites, held_claims, stubs_record
 from mesh.worknode.syntax.redaction import redacted_texts, with_derived_forms
@@ -203,7 +209,7 @@ class Rewrite:
         redactions = self._survivors.redactions()
         self.has_survivors = bool(redactions)
         stubs += [encode_data(build_data([op])) for op in redactions]
-        obsolete = [META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED]
+        obsolete = [META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED, META_UNOPENED]
         obsolete += (arrivals.meta_key(author) for author, _ in self.pruning.manifest.departed)
         return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in obsolete)]
 
@@ -321,6 +327,8 @@ class Rewrite:
 
     def _store(self, entry: Entry) -> tuple[WorknodeId, ...]:
         n, touched, _ = self.new.add(entry, wall_ms=self.clock().wall_ms)
+        while self.new.rereading is not None:
+            read_again(self.new)
         self.new.fold.fold_due(self.new.clock.last)
         self._follow_claims()
         self._records += [PutEntry(n, entry, touched, own=False), *self.new.take_opened()]

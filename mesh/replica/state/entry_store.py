@@ -69,7 +69,7 @@ META_PARKED: Final = "parked"
 META_UNVERIFIED: Final = "lent"
 #: Why the bootstrap data failed verification. The next load discards the data.
 META_BOOTSTRAP_FAILED: Final = "lent_false"
-#: Set while the log's index lacks the items in boxes, as after a repair.
+#: Set while the snapshot or the log's index may lack items in boxes, as after a repair.
 META_UNOPENED: Final = "unopened"
 
 
@@ -98,8 +98,9 @@ class EntryStore:
     early: set[int] = field(factory=set)
     #: The items that late keys have revealed in stored entries, until `take_opened`.
     opened: list[tuple[WorknodeId, int]] | None = None
-    #: Whether a key has changed what this node reads of entries that it had applied.
-    has_widened: bool = False
+    rereading: late_keys.Rereading | None = None
+    #: Whether the stored snapshot or index may lack what this node's keys open (`META_UNOPENED`).
+    is_snapshot_stale: bool = False
     #: Stored but not committed, so not yet available from the reader.
     uncommitted: dict[int, Entry] = field(factory=dict)
     recent: dict[int, Entry] = field(factory=dict)
@@ -353,13 +354,15 @@ class EntryStore:
     def take_opened(self) -> list[Record]:
         """Return the records that add to the log's index what late keys have revealed."""
         rows, self.opened = self.opened, None
-        return [] if rows is None else [PutOpened(tuple(rows)), PutMeta(META_UNOPENED, b"")]
+        return [] if rows is None else [PutOpened(tuple(rows))]
 
     def awaits_key(self, wall_ms: int) -> bool:
         """Whether this node lacks a key that it is due, and so may not see what it may read."""
         keychain = self.keychain
         if not (keychain.is_on or self.ledger.links.has_restricted):
             return False
+        if self.rereading is not None:
+            return True
         paths = self.readers.of(self.author, wall_ms).values()
         if not keychain.held:
             return bool(paths) and (keychain.is_on or () not in paths)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from capability.boxes import Opened, Position, decode_encrypted, is_encrypted, open_boxes
+from capability.boxes import Encrypted, Opened, Position, decode_encrypted, is_encrypted, open_boxes
 from capability.data_body import Data
 from capability.entry import Entry
 from capability.epochs import Epochs
@@ -191,9 +191,7 @@ class Keychain:
 
     def open(self, entry: Entry, held: Held | None = None) -> Opened | None:
         """Open an encrypted entry with the keys *held*; None if malformed, or of another epoch."""
-        try:
-            body = decode_encrypted(entry.body)
-        except FormError:
+        if (body := encrypted_body(entry)) is None:
             return None
         if not (keys := (self.held if held is None else held).get(body.epoch)):
             return None
@@ -209,10 +207,28 @@ class Keychain:
 
     def epoch_of(self, entry: Entry) -> bytes | None:
         """Return the epoch of a well-formed encrypted entry; None for any other entry."""
-        try:
-            return decode_encrypted(entry.body).epoch if is_encrypted(entry) else None
-        except FormError:
-            return None
+        body = encrypted_body(entry)
+        return None if body is None else body.epoch
+
+    def opens_otherwise(self, body: Encrypted, held: Held) -> bool:
+        """Whether the keys *held* give another key for some box than this node's present ones."""
+        old, new = held.get(body.epoch, ()), self.held.get(body.epoch, ())
+        return any(_opener(old, box.labels) != _opener(new, box.labels) for box in body.boxes)
+
+
+def encrypted_body(entry: Entry) -> Encrypted | None:
+    """Decode the public part of an entry; None if it is plain or malformed."""
+    try:
+        return decode_encrypted(entry.body) if is_encrypted(entry) else None
+    except FormError:
+        return None
+
+
+def _opener(keys: Iterable[HeldKey], labels: bytes) -> HeldKey | None:
+    related = (
+        it for it in keys if labels.startswith(it.tree.labels) or it.tree.labels.startswith(labels)
+    )
+    return next(related, None)
 
 
 def _key_among(keys: Iterable[HeldKey], labels: bytes) -> ItemKey | None:

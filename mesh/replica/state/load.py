@@ -59,7 +59,7 @@ def load_entry_store(
     Cost: O(entries after the snapshot), or O(log) if there is no snapshot or a log has forked.
     """
     saved = reader.snapshot()
-    if saved is None or not 0 < saved[0] <= reader.last_n():
+    if saved is None or not 0 < saved[0] <= reader.last_n() or reader.meta(META_UNOPENED):
         saved = None
     empty = partial(empty_entry_store, reader, mesh_id, author, verifier, signer)
     try:
@@ -133,7 +133,7 @@ def _load(
         _set_verdicts(entry_store, wall_ms, after=0)
     late_keys.read_keys(entry_store)
     if entry_store.reader.meta(META_UNOPENED) is not None:
-        entry_store.opened = []
+        entry_store.opened, entry_store.is_snapshot_stale = [], True
     entry_store.fold.is_quiet = True
     unsaved = range(entry_store.saved_n + 1, table.last + 1)
     numbers = with_progress("building the state (3/3)", unsaved, len(unsaved))
