@@ -108,6 +108,7 @@ def test_a_revoked_full_reader_cannot_choose_the_epoch(world):
     world.tick(100_000)
     world.settle()
     assert own.epoch in keychain_of(anna).held
+    assert own.epoch not in keychain_of(anna).epochs.standing(anna.now.wall_ms).safe
     assert not any(reads(mallory, it, world.page) for it in (anna, carl))
     assert r.epoch_of_last(anna) != own.epoch != r.epoch_of_last(carl)
 

@@ -4,12 +4,16 @@ import os
 import shutil
 import signal
 import sys
+from types import SimpleNamespace
 
 import pytest
 import trio
+from attrs import evolve
 
+from capability.keys import SeedSigner
 from mesh.core.writes import SetRegister
 from mesh.features.budgets.pruned_spending import PrunedSpending
+from mesh.features.monitoring.checks import CHECKS
 from mesh.features.pruning.conversion import convert
 from mesh.node import bootstrap_verify, crashpoints
 from mesh.node.bootstrap_checks import find_problems
@@ -20,6 +24,7 @@ from mesh.node.repair import repair_home
 from mesh.node.setup import init_mesh
 from mesh.operations.context import Context
 from mesh.replica.bootstrap import backfill, sender
+from mesh.replica.write.sharing import Sharing
 from mesh.storage import Home
 from mesh.worknode.syntax.redaction import secrets_of
 from mesh.worknode.syntax.text import id_text
@@ -207,3 +212,24 @@ async def test_a_member_follows_the_pruning_of_a_task_whose_end_it_could_not_rea
             await until(lambda: carl.replica.frontier_hash() == anna.replica.frontier_hash())
             await member(anna).do("prune", node=task, yes=True)
             await until(lambda: carl.prunings.own == anna.prunings.own)
+
+
+async def test_a_wrong_share_raises_an_alert_until_its_giver_is_revoked(tmp_path, monkeypatch):
+    [check] = (it for it in CHECKS if it.name == "keys")
+    async with office(tmp_path) as (anna, _, website):
+        await convert(anna)
+        async with running(await invited(anna, tmp_path / "branch"), anna) as ben:
+            await agree(anna, ben)
+            right = Sharing._share
+
+            def share(sharing, *row):
+                found = right(sharing, *row)
+                is_bens = sharing is ben.replica.writer.sharing and row[1] == website
+                return evolve(found, cipher=found.cipher[::-1]) if is_bens else found
+
+            monkeypatch.setattr(Sharing, "_share", share)
+            await grant(ben, SimpleNamespace(node_key=SeedSigner(bytes(32)).public), website)
+            [problem] = await until(lambda: check.probe(anna, ""))
+            assert problem.found == "branch has given a member a wrong key"
+        await revoke(anna, *grants_of(ben))
+        assert await check.probe(anna, "") == []
