@@ -307,4 +307,20 @@ REASONS: Final = {
         "test_another_line_does_not_get_the_yes",
         "['unread'] != []",
     ),
+    "a key takes effect before the revocation that it names": (
+        "test_a_relay_that_withholds_a_revocation_gets_no_later_key",
+        "AssertionError",
+    ),
+    "a revoked full reader's epoch stays safe": (
+        "test_a_revoked_full_reader_cannot_choose_the_epoch",
+        "AssertionError",
+    ),
+    "an operation counts in any box": (
+        "test_an_operation_in_a_box_that_its_items_reader_cannot_open_counts_nowhere",
+        "AssertionError",
+    ),
+    "a plain body goes to a restricted member": (
+        "test_an_absent_members_plain_entries_wait_for_the_keeper",
+        "AssertionError",
+    ),
 }
