@@ -158,7 +158,8 @@ class Links:
         self.genesis: Genesis | None = None
         #: Whether any grant has ever had the caveat `RUNS_ONLY`.
         self.has_runners = False
-        #: Whether any grant has ever been restricted. Until then, all members read everything.
+        #: Whether a restricted grant is known, if only from a peer's hello. Until then, all
+        #: members read everything.
         self.has_restricted = False
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()

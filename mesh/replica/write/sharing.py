@@ -157,7 +157,7 @@ class Sharing:
         known = (
             NodeKey(self.entry_store.reader.meta(META_RECOVERY_KEY) or b""),
             *self.entry_store.keychain.epochs.shares_to,
-            *(() if ledger.rotation is None else (ledger.rotation.header.author,)),
+            *(author for author, _ in ledger.lanes()),
         )
         return next(
             (it for it in known if ledger.links.is_root(it) and it not in ledger.links.roots), None
