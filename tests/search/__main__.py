@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from mesh.observe.loading import load_lazy_modules
 from mesh.testing import Cluster
 from tests.judging.checkers.bills import cents_of
 from tests.judging.history import ALL
@@ -38,6 +39,7 @@ def main() -> None:
         session.serve(lambda task: task.step("one", int), under="/", until_empty=True)
         session.ask("report")
         cluster.verdict()
+    load_lazy_modules()
 
 
 @main.command()
