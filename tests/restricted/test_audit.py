@@ -40,6 +40,7 @@ def test_a_full_readers_export_verifies_and_has_converted_entries_whole(site, ex
     rows, document = export(site.office)
 
     assert {"Internal", "Page"} <= values(rows)
+    assert "share keys" in {it["did"] for row in rows for it in row["did"]}
     assert [row for row in rows if "blanked" in row or "unread" in row] == []
     assert verifier.verify(document) == []
 

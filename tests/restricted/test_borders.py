@@ -29,6 +29,15 @@ def test_moves_across_the_border_are_refused_and_others_are_not(site):
     assert site.alerts() == []
 
 
+def test_the_member_cannot_move_an_item_out_or_between_its_subtrees(site):
+    page = site.rent.create("Page", under=PUBLIC)
+    site.grant(INTERNAL)
+
+    for parent in ("/Wiki", INTERNAL):
+        with pytest.raises(mesh.Denied):
+            site.rent.move(page, under=parent)
+
+
 def test_the_border_lasts_from_the_ticket_to_the_revocation(site):
     m = site.office
     inside, outside = (m.create("Page", under=it) for it in (PUBLIC, INTERNAL))

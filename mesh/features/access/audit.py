@@ -339,6 +339,8 @@ def _row(context: Context, n: int) -> AuditEntry:
         if data is None
         else _operations(replica, entry, data, n),
     }
+    if header.kind == KIND_KEYS:
+        row["did"] = [_on_rights("share keys", "")]
     if entry.is_blanked:
         row["blanked"] = True
     if is_encrypted(entry) and (data is None or None in (data.keys or ())):
@@ -367,7 +369,7 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
         return []
     acts = context.node.replica.entry_store.ledger.links.acts
     subject: NodeKey | None
-    verb = "share keys" if act.header.kind == KIND_KEYS else "pin"
+    verb = "pin"
     subject = None
     if act.grant is not None:
         verb = "grant"
@@ -380,16 +382,18 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
         verb = "adopt"
         subject = act.adopt.ranges[0].author if act.adopt.ranges else None
     name, short = (label(subject), subject.hex()[:8]) if subject else ("", "")
-    return [
-        {
-            "field": None,
-            "worknode": None,
-            "counts": True,
-            "reason": None,
-            "did": verb,
-            "value": f"{name} ({short})" if name else short,
-        }
-    ]
+    return [_on_rights(verb, f"{name} ({short})" if name else short)]
+
+
+def _on_rights(verb: str, value: str) -> AuditOperation:
+    return {
+        "field": None,
+        "worknode": None,
+        "counts": True,
+        "reason": None,
+        "did": verb,
+        "value": value,
+    }
 
 
 def _operations(replica: Replica, entry: Entry, data: Data, n: int) -> list[AuditOperation]:

@@ -366,7 +366,8 @@ def test_a_map_without_the_permission_to_create_is_denied(tmp_path):
 
     with mesh.init(home=tmp_path / "hub", listen=[("127.0.0.1", 0)], mdns=False) as m:
         jobs, elsewhere = (m.create(title, kind="swarm") for title in ("Jobs", "Calls"))
-        task, ticket = m.create("Agent", under=jobs), m.invite(role="worker", under=jobs)
+        task = m.create("Agent", under=jobs)
+        ticket = m.invite(role="worker", under=jobs, reads_all=True)
         with mesh.join(ticket, home=tmp_path / "confined", listen=[], mdns=False) as worker:
             serve(worker, coordinate, task)
             assert m.result(task, timeout_s=30) == "denied"
