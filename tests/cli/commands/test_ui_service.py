@@ -92,7 +92,8 @@ def test_a_caller_sees_only_the_controls_that_they_may_use(driver, node, machine
         call(node, "ask", node=task, session="agent", text=f"Which one, {project[:4]}?")
     failed = fail(node, "Broken", "no disk")
     pages = {"founder": Page(driver, call(node, "ui")["url"])}
-    for name, options in (("observer", ["--role", "observer"]), ("contractor", ["--under", mine])):
+    terms = {"observer": ["--role", "observer"], "contractor": ["--under", mine, "--reads-all"]}
+    for name, options in terms.items():
         member = machine(name)
         member.ok("join", node.ok("invite", *options)["tickets"][0], "--name", name, *LOOPBACK_ONLY)
         pages[name] = Page(driver, call(member, "ui")["url"])
