@@ -15,12 +15,12 @@ from nacl.bindings import (
 )
 
 from capability.boxes import Box
-from capability.tree_keys import SECRET_BYTES, ItemKey, keyed_hash
+from capability.tree_keys import SECRET_BYTES, ItemKey
 
 
 def subkey_of(box: Box, key: ItemKey) -> bytes:
     """Return the key with which ChaCha20-Poly1305 opens *box*, and no other."""
     # PyNaCl has no binding for HChaCha20, but a stream's state begins with its result.
     state = crypto_secretstream_xchacha20poly1305_state()
-    crypto_secretstream_xchacha20poly1305_init_pull(state, box.nonce, keyed_hash(key.secret, "box"))
+    crypto_secretstream_xchacha20poly1305_init_pull(state, box.nonce, key.for_boxes)
     return bytes(state.statebuf)[:SECRET_BYTES]

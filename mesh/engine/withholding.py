@@ -25,13 +25,11 @@ from mesh.replica.bootstrap.sender import BootstrapData
 from mesh.replica.pruning.exchange import Kept, Offer
 from mesh.replica.replica import Replica
 from mesh.replica.state.pruned_notes import is_converted
-from mesh.transfer.messages import Chunk
 
 #: The tags of the messages that carry entries, state or a manifest.
 _EXAMINED: Final = frozenset(
     bytes([TAGS[it]]) for it in (Push, Entries, Kept, Offer, BootstrapData)
 )
-_CHUNK: Final = bytes([TAGS[Chunk]])
 
 
 def without_plain_text(
@@ -39,16 +37,12 @@ def without_plain_text(
 ) -> list[Effect]:
     """Return *effects* without what their recipients may not read."""
     kept: list[Effect] = []
-    knows_restricted = replica.entry_store.ledger.links.has_restricted
     for effect in effects:
         match effect:
             case Send(link, data) if data[1:2] in _EXAMINED:
                 is_free = _reads_all(links.get(link), replica, now)
                 if (part := data if is_free else _readable_part(data, replica)) is not None:
                     kept.append(evolve(effect, data=part))
-            case Send(link, data) if data[1:2] == _CHUNK and not knows_restricted:
-                # Until its grant is in the log, file transfer takes that peer for a full reader.
-                kept += [effect] if _reads_all(links.get(link), replica, now) else []
             case _:
                 kept.append(effect)
     return kept
