@@ -2,7 +2,8 @@
 A host that has only the swarm, and a guest whose rights end twice in the middle of a run.
 
 The guest is invited for an empty part of the swarm. A grant on the rest expires during its first
-task. It gets another one, and is revoked during its second task.
+task. It gets another one, and is revoked during its second task. With a limit on the root,
+both need a full reader's yes for each task.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ GUEST = "guest"
 SPARE = f"{SWARM}/Spare"
 #: How long the guest goes on after its revocation. Its longest step is over by then.
 LINGER_S = 7
+#: With a limit on the root, both machines need a full reader's yes for each task.
+LIMITS_ABOVE = ("", "rate", "budget")
 
 
 class Restricted(Feature):
@@ -43,6 +46,7 @@ class Restricted(Feature):
             "expiry_s": expiry_s,
             "programs": programs,
             "role": dice.choice(["worker", "runner"]),
+            "limit_above": LIMITS_ABOVE[scenario["seed"] % len(LIMITS_ABOVE)],
         }
 
     def set_up(self):
@@ -56,6 +60,11 @@ class Restricted(Feature):
             return author == host and not all(origins.is_within(op.node, swarm) for op in draft)
 
         self._refusals = world.stack.enter_context(noting_refusals(is_outside))
+        # Neither is ever reached.
+        if self.settings.get("limit_above") == "rate":
+            world.founder.set_rate("/", "1000/1s")
+        elif self.settings.get("limit_above") == "budget":
+            world.founder.set_budget("/", cost=1_000_000)
         world.founder.create("Spare", kind="swarm", under=SWARM)
 
     def begin(self):
