@@ -104,6 +104,21 @@ def work_async(m, handler, **options):
     trio.run(main)
 
 
+def test_an_app_that_must_be_set_up_waits_for_its_node(m, full, caplog):
+    app = mesh.App("shop")
+    app.handler(agents_max=2)(double)
+
+    full.set()
+    with freed_once_waiting(full, caplog):
+        app.serve(m, until_empty=True)
+
+    assert m.show("/shop")["kind"] == "swarm"
+
+
+def double(task, number: int) -> int:
+    return 2 * number
+
+
 @pytest.mark.parametrize("loop", [serve, serve_async, work, work_async])
 @pytest.mark.parametrize("at", ["claim", "result"])
 def test_a_full_disk_pauses_a_loop_and_repeats_no_call(m, jobs, full, caplog, *, loop, at):
