@@ -116,6 +116,31 @@ def test_without_a_full_reader_a_run_stops_and_none_starts(site):
     assert len(calls) == 80
 
 
+@pytest.mark.parametrize("fault", ["kill", "partition"])
+def test_a_run_outlasts_the_loss_of_any_one_full_reader(site, fault):
+    runs = []
+
+    @site.app.handler
+    def slow(task) -> None:
+        runs.append(task.id)
+        for number in range(50):
+            task.step(f"call {number}", time.sleep, 1)
+
+    site.cluster.invite("second")
+    site.office.set_budget(WIKI, cost=4, per="total")
+    site.serve("rent", skills=["gpu"])
+    task = slow.submit(site.rent, None, **RENTED)
+    site.until(lambda: runs)
+    for name in ("office", "second"):
+        getattr(site.cluster, fault)(name)
+        site.sleep(15)
+        site.cluster.restart(name) if fault == "kill" else site.cluster.heal()
+        site.sleep(10)
+
+    site.rent.result(task, 60)
+    assert len(runs) == 1
+
+
 def test_with_limits_on_its_own_subtree_it_works_offline(site):
     page, counts = overlapping(site)
     site.office.set_budget(PUBLIC, cost=4)
@@ -126,6 +151,25 @@ def test_with_limits_on_its_own_subtree_it_works_offline(site):
 
     page.map(site.rent, range(3), **RENTED)
     assert len(counts) == 3
+
+
+def test_a_budget_of_its_own_subtree_counts_the_children_that_lie_outside(site):
+    bank = []
+    page = spending(site, bank)
+
+    @site.app.handler
+    def book(task) -> None:
+        for number in range(3):
+            page.run(task, 1, key=str(number))
+
+    site.office.set_budget(PUBLIC, cost=4, per="total")
+    site.serve("office", jobs=2)
+    book.run(site.office, None, under=PUBLIC)
+    site.serve("rent", skills=["gpu"])
+    page.submit_many(site.rent, [1] * 6, **RENTED)
+    site.sleep(20)
+
+    assert len(bank) == 4
 
 
 def test_a_claim_by_id_is_refused_too(site):

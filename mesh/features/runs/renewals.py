@@ -15,7 +15,7 @@ from attrs import evolve
 
 from capability.ids import WorknodeId
 from mesh.features.budgets.budget_shares import Share, silence_s_max
-from mesh.features.budgets.spending import Spending, hard_spending
+from mesh.features.budgets.spending import Spending, hard_spending, is_hard
 from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.features.tasks.claiming.referrals import Decisions, has_unseen_caller
 from mesh.features.tasks.claiming.reserves import Reserves
@@ -28,7 +28,7 @@ from mesh.swarm.referrals import Purpose, Verdict
 RENEWAL_S: Final = 1.0
 #: A yes lasts this long at most. That is enough to find a link silent, and to ask another reader.
 YES_S_MAX: Final = 10.0
-_USED_UP: Final = "a budget above this machine's subtree is used up"
+_USED_UP: Final = "a budget is used up, with what was spent outside this machine's subtree"
 _STOPS: Final = {Verdict.BUDGET: _USED_UP, Verdict.PAUSED: "a person has paused its caller"}
 
 
@@ -48,7 +48,8 @@ def why_unrenewed(context: Context, task: WorknodeId) -> str | None:
     if task in decisions.stopped:
         return _STOPS[decisions.stopped[task]]
     budgets = _unseen_budgets(context, task)
-    if not budgets and task not in decisions.renewed_s:
+    is_callers = task in decisions.renewed_s and has_unseen_caller(node, node.node_key, task)
+    if not (budgets or is_callers):
         return None
     # The run may be older than the budget, or than this process.
     renewed_s = decisions.renewed_s.setdefault(task, trio.current_time())
@@ -70,12 +71,11 @@ async def renew(node: Node) -> list[WorknodeId]:
         return []
     context = Context(node, is_running=True)
     decisions = node.services.get(Decisions)
-    with provisional.readings():
-        tasks = [
-            task
-            for task in node.tasks.claims_of(node.node_key)
-            if _unseen_budgets(context, task) or has_unseen_caller(node, node.node_key, task)
-        ]
+    tasks = [
+        task
+        for task in node.tasks.claims_of(node.node_key)
+        if is_hard(node.replica.store, task) or has_unseen_caller(node, node.node_key, task)
+    ]
     kept = {*tasks, *node.tasks.promised}
     decisions.renewed_s = {it: at_s for it, at_s in decisions.renewed_s.items() if it in kept}
     if not tasks:

@@ -17,6 +17,7 @@ from mesh.features.tasks.claiming.referrals import (
     Decisions,
     awaits_copies,
     needs_referral,
+    referral_obstacle,
     refusal_obstacle,
 )
 from mesh.operations.context import Context
@@ -30,7 +31,7 @@ def referral_wait(context: Context, task: WorknodeId) -> Wait | None:
     node = context.node
     if awaits_copies(node, task):
         return new_wait(CODE, f"it {WITHOUT_COPIES.why}", LINK_HINT, needs_person=False)
-    if needs_referral(context, node.node_key, task):
+    if needs_referral(context, node.node_key, task) or referral_obstacle(context, task):
         return _own_wait(context, task)
     for member in publishers(node, LACKS_READER):
         is_reader = may_read(node.replica, member, task, node.now().wall_ms)

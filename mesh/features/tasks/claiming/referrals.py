@@ -54,7 +54,7 @@ _WHY: Final = {
     Verdict.PREREQUISITE: "waits for a task outside this machine's subtree",
     Verdict.LOCK: "waits for its lock, which a task outside this machine's subtree holds",
     Verdict.SLOT: "waits for a free slot of a limit above this machine's subtree",
-    Verdict.BUDGET: "waits for a budget above this machine's subtree",
+    Verdict.BUDGET: "waits for a budget that is also used outside this machine's subtree",
     Verdict.RATE: "waits for a rate above this machine's subtree",
     Verdict.PAUSED: "is paused with its caller, which is outside this machine's subtree",
 }
@@ -225,12 +225,21 @@ def _kind_of(node: Node, task: WorknodeId) -> Hashable:
 async def refer(
     context: Context, purpose: Purpose, tasks: Sequence[WorknodeId], *, reserves: bool
 ) -> dict[WorknodeId, Verdict]:
-    """Return a verdict for each of those *tasks* that this node must refer."""
+    """
+    Return a verdict for each of those *tasks* that this node must refer.
+
+    A hard budget of its own subtree also counts keyed children and hooks that lie outside. So the
+    node asks about that too, but goes by its own count if nobody answers.
+    """
     node = context.node
-    if not (referred := [it for it in tasks if needs_referral(context, node.node_key, it)]):
+    if reads_all(node.replica, node.node_key, node.now().wall_ms):
+        return {}
+    needed = {it for it in tasks if needs_referral(context, node.node_key, it)}
+    if not (referred := [it for it in tasks if it in needed or is_hard(node.replica.store, it)]):
         return {}
     decisions = node.services.get(Decisions)
-    verdicts = await decisions.ask(node, purpose, referred, reserves=reserves)
+    answers = await decisions.ask(node, purpose, referred, reserves=reserves)
+    verdicts = {task: it for task, it in answers.items() if task in needed or it != Verdict.UNKNOWN}
     for task, verdict in verdicts.items():
         decisions.note(node, task, verdict)
     return verdicts
