@@ -29,6 +29,7 @@ class MemberScopes:
         has_subtrees: Whether any of them is less than the whole mesh.
         restricted: The sorted scopes of the restricted grants of each member or ticket that has
             never been a full reader without an end.
+        full_readers: The members and tickets that are or have been full readers.
         version: Increases with each change.
     """
 
@@ -37,15 +38,15 @@ class MemberScopes:
     subtrees: set[WorknodeId] = field(factory=set)
     has_subtrees: bool = False
     restricted: dict[NodeKey, tuple[WorknodeId, ...]] = field(factory=dict)
+    full_readers: set[NodeKey] = field(factory=set)
     version: int = 0
-    _full_readers: set[NodeKey] = field(factory=set)
 
     def note(self, grant: Authority) -> None:
         if grant.akind == SESSION:
             return
         if grant.perms & READ and grant.exp_ms == NEVER_MS:
             self._note_full_reader(grant.audience)
-        elif grant.is_restricted and grant.audience not in self._full_readers:
+        elif grant.is_restricted and grant.audience not in self.full_readers:
             scopes = {*self.restricted.get(grant.audience, ()), *grant.scopes}
             self.restricted[grant.audience] = tuple(sorted(scopes))
         if RECORDING & ~grant.perms:
@@ -63,5 +64,5 @@ class MemberScopes:
         self.version += 1
 
     def _note_full_reader(self, key: NodeKey) -> None:
-        self._full_readers.add(key)
+        self.full_readers.add(key)
         self.restricted.pop(key, None)

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from mesh.replica.replica import Replica
@@ -19,7 +19,7 @@ from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
 from mesh.transfer.packs import PREFIX_BYTES
 from mesh.worknode.lookup.names import index_of
-from mesh.worknode.outputs.files import file_record
+from mesh.worknode.outputs.files import file_record, proof_to_check
 from mesh.worknode.outputs.result_logs import log_from_result
 from mesh.worknode.syntax.text import id_text
 
@@ -32,8 +32,21 @@ _RUN: Final = struct.Struct(">16s32sQ")
 #: The content of a log's state: a `LogState`, and the log's size.
 _STATE: Final = struct.Struct(">BQ")
 
+
+class Unproven(NamedTuple):
+    """
+    A blob that is served only if it matches *proof*.
+
+    Otherwise a restricted member could read any file whose hash it knows, through its own record.
+    """
+
+    path: Path
+    proof: bytes
+
+
+type Source = Path | bytes | Unproven | None
 #: A file or its bytes, the files of a pack, or nothing.
-type Content = Path | bytes | list[Path | bytes | None] | None
+type Content = Source | list[Source]
 #: Whether the requester may read an item. None stands for one that may read everything.
 type MayRead = Callable[[WorknodeId], bool] | None
 
@@ -114,14 +127,17 @@ def content_of(home: Path, replica: Replica, subject: bytes, may_read: MayRead =
     return None
 
 
-def _blob_of(
-    home: Path, replica: Replica, file_id: WorknodeId, may_read: MayRead
-) -> Path | bytes | None:
+def _blob_of(home: Path, replica: Replica, file_id: WorknodeId, may_read: MayRead) -> Source:
     record = file_record(replica.store, file_id)
     if record is None or record.is_deleted or (may_read and not may_read(file_id)):
         return None
     path = BlobStore.of(home).path(record.digest)
-    return path if path.exists() else log_from_result(replica.store, record)
+    if not path.exists():
+        return log_from_result(replica.store, record)
+    if may_read is None or may_read(replica.store.root):
+        return path
+    proof = proof_to_check(replica.store, file_id)
+    return path if proof is None else Unproven(path, proof)
 
 
 def _state_of(path: Path) -> bytes:

@@ -174,7 +174,7 @@ def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> N
             with archive.open(name) as packed, closing(BlobWriter(store)) as writer:
                 while data := packed.read(blobs.BLOCK_BYTES):
                     writer.write(data)
-                if name != f"{blobs.FOLDER}/{writer.digest.hex()}":
+                if name != f"{blobs.FOLDER}/{writer.blob.digest.hex()}":
                     raise _invalid_backup(source, f"{name!r:.80} does not match its hash")
                 writer.commit()
 

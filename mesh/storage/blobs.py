@@ -17,6 +17,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -30,6 +31,8 @@ BLOCK_BYTES: Final = 256 * 1024
 SYNC_BYTES: Final = 4 * 1024 * 1024
 #: An empty file, whose time of modification is that of the last complete sweep.
 _SWEPT: Final = "swept"
+#: It does not begin like SHA-256's padding, so the proof does not follow from the content's hash.
+_PROOF_SUFFIX: Final = b"worknode-mesh file proof"
 _NAME: Final = re.compile(r"[0-9a-f]{64}")
 
 
@@ -38,6 +41,29 @@ class BlobInfo(NamedTuple):
 
     size: int
     verified_ms: int
+
+
+@frozen
+class Blob:
+    """What a file's record says of its content. *hashed* is a SHA-256 that has taken all of it."""
+
+    hashed: hashlib._Hash
+    size: int
+
+    @classmethod
+    def read(cls, file: BufferedReader) -> Blob:
+        return cls(hashlib.file_digest(file, "sha256"), file.tell())
+
+    @property
+    def digest(self) -> bytes:
+        return self.hashed.digest()
+
+    @property
+    def proof(self) -> bytes:
+        """A second hash, which only one who has the content can compute."""
+        longer = self.hashed.copy()
+        longer.update(_PROOF_SUFFIX)
+        return longer.digest()
 
 
 class BlobWriter:
@@ -52,9 +78,9 @@ class BlobWriter:
         self.size = 0
 
     @property
-    def digest(self) -> bytes:
-        """The SHA-256 hash of the bytes written to the blob so far."""
-        return self._hash.digest()
+    def blob(self) -> Blob:
+        """The bytes that have been written. Write no more afterwards."""
+        return Blob(self._hash, self.size)
 
     def write(self, data: bytes) -> None:
         self._hash.update(data)
@@ -65,7 +91,7 @@ class BlobWriter:
         """Store the blob durably under its hash."""
         self._file.flush()
         full_fsync(self._file.fileno())
-        self._store.install(self._path, self.digest)
+        self._store.install(self._path, self._hash.digest())
 
     def close(self) -> None:
         """Close the blob's temporary file, and delete it unless `commit` has stored it."""
@@ -169,14 +195,14 @@ class BlobStore:
                 temporary.replace(self.path(digest))
         self.sync()
 
-    def adopt(self, source: Path, is_growing: Callable[[Path], bool]) -> tuple[bytes, int] | None:
+    def adopt(self, source: Path, is_growing: Callable[[Path], bool]) -> Blob | None:
         """
         Store a file of the home as a hard link, so that it takes no more space. Call `sync` next.
 
         Its writer must not change a file that has a second link.
 
         Returns:
-            Its hash and size; None if it is missing or *is_growing*.
+            None if it is missing or *is_growing*.
         """
         with self._temporary() as temporary:
             try:
@@ -190,11 +216,10 @@ class BlobStore:
             if is_growing(source):
                 return None
             with temporary.open("rb") as file:
-                digest = hashlib.file_digest(file, "sha256").digest()
-                size = file.tell()
+                blob = Blob.read(file)
                 os.fsync(file.fileno())
-            temporary.replace(self.path(digest))
-        return digest, size
+            temporary.replace(self.path(blob.digest))
+        return blob
 
     def sync(self) -> None:
         """Make the adopted blobs durable. On macOS, this flushes the drive's cache once for all."""

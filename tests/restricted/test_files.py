@@ -1,15 +1,19 @@
 """Files and output reach the readers of their item, also through a member that is none."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
 from capability.ids import NodeKey, WorknodeId
+from mesh.core.errors import MeshError
+from mesh.features.files import attach
 from mesh.node.output_server import OutputServer, RunKey, parse_poll, poll_subject, read_subject
+from mesh.storage.blobs import BlobStore
 from mesh.storage.run_output import output_path
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.syntax.text import id_text
-from tests.restricted.site import INTERNAL, PUBLIC
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
 OWN, READER, RELAY = (NodeKey(bytes([n]) * 32) for n in range(3))
 
@@ -34,6 +38,50 @@ def test_a_large_file_is_copied_to_its_readers_through_one_that_is_none(site):
 
     ends = tuple(it["sha256"][-16:] for it in files.values())
     site.until(lambda: copies() == {"office": 2, "rent": 1, "branch": 2})
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("role", ["worker", "runner"])
+def test_a_members_file_reaches_another_member_from_a_full_readers_copy(role):
+    with open_site(role) as site:
+        site.cluster.invite("other", under=PUBLIC, role="worker")
+        task = site.office.create("Page", under=PUBLIC)
+        site.cluster.converge()
+        site.rent.claim(task)
+        file = site.rent.attach(task, data=b"a drawing", name="file")[0]
+        site.until(lambda: stores(site, "office", file))
+        site.cluster.stop("rent")
+        blobs = BlobStore.of(site.cluster.home("other"))
+        blobs.remove(bytes.fromhex(file["sha256"]))
+
+        with site.cluster.connect("other") as other:
+            assert other.file_read(file["id"]) == b"a drawing"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("proof", [bytes(32), None], ids=["wrong", "missing"])
+def test_a_record_with_the_hash_of_another_projects_file_gets_no_content(site, monkeypatch, proof):
+    page = site.office.create("Page", under=INTERNAL)
+    secret = site.office.attach(page, data=b"salaries", name="file")[0]
+    task = site.office.create("Page", under=PUBLIC)
+    site.cluster.converge()
+    forged = SimpleNamespace(digest=bytes.fromhex(secret["sha256"]), size=8, proof=proof)
+    honest = attach.record_writes
+    monkeypatch.setattr(
+        attach, "record_writes", lambda node, new, _, at_ms: honest(node, new, forged, at_ms)
+    )
+    file = site.rent.attach(task, data=b"anything", name="file")[0]
+    site.cluster.converge()
+
+    with pytest.raises(MeshError):
+        site.rent.file_read(file["id"])
+
+    assert file["sha256"] == secret["sha256"]
+    assert not stores(site, "rent", secret)
+
+
+def stores(site, name, file):
+    return BlobStore.of(site.cluster.home(name)).has(bytes.fromhex(file["sha256"]))
 
 
 async def test_a_watch_is_only_its_readers_and_ends_with_the_right(tmp_path, autojump_clock):

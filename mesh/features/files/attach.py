@@ -33,7 +33,7 @@ from mesh.features.files.views import FileView, file_view
 from mesh.node.node import Node
 from mesh.operations.args import AttachArgs, FileSendArgs, FileUploadArgs
 from mesh.operations.context import Context
-from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
+from mesh.storage.blobs import BLOCK_BYTES, Blob, BlobWriter
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.outputs import files
 from mesh.worknode.outputs.discarded_files import repetition_writes
@@ -157,7 +157,7 @@ async def create_with_files(
             size = status.st_size
             writers.append(await opened.enter_async_context(open_writer(storage, new.name, size)))
             await _copy(context, new, path, size, writers[-1])
-            batch += record_writes(context.node, new, writers[-1].digest, writers[-1].size)[1]
+            batch += record_writes(context.node, new, writers[-1].blob)[1]
         # If the entry is refused, housekeeping removes the blobs, which then have no record.
         async with storage.lock:
             for writer in writers:
@@ -177,10 +177,10 @@ async def upload(context: Context, args: FileUploadArgs | FileSendArgs) -> FileV
         ) from None
     storage = FileStorage.of(context.node)
     new = _uploaded(context, args)
-    digest = hashlib.sha256(content).digest()
+    blob = Blob(hashlib.sha256(content), len(content))
     async with storage.reserve(len(content)):
-        commit = partial(storage.blobs.add_all, {digest: content})
-        return file_view(context, await _publish(context, new, digest, len(content), commit))
+        commit = partial(storage.blobs.add_all, {blob.digest: content})
+        return file_view(context, await _publish(context, new, blob, commit))
 
 
 def _uploaded(context: Context, args: FileUploadArgs) -> NewFile:
@@ -201,7 +201,7 @@ async def upload_stream(
             raise UsageError(
                 f"the upload ended after {writer.size} of {size} bytes", hint="send it again"
             )
-        record = await _publish(context, new, writer.digest, size, writer.commit)
+        record = await _publish(context, new, writer.blob, writer.commit)
     return file_view(context, record)
 
 
@@ -210,7 +210,7 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
     storage = FileStorage.of(context.node)
     async with open_writer(storage, new.name, size) as writer:
         await _copy(context, new, path, size, writer)
-        return await _publish(context, new, writer.digest, writer.size, writer.commit)
+        return await _publish(context, new, writer.blob, writer.commit)
 
 
 async def _copy(context: Context, new: NewFile, path: Path, size: int, writer: BlobWriter) -> None:
@@ -229,7 +229,7 @@ async def open_writer(storage: FileStorage, name: str, size: int) -> AsyncIterat
 
 
 async def _publish(
-    context: Context, new: NewFile, digest: bytes, size: int, commit: Callable[[], None]
+    context: Context, new: NewFile, blob: Blob, commit: Callable[[], None]
 ) -> FileRecord:
     """
     Store a blob by calling *commit*, and write the record that attaches it to an item.
@@ -238,12 +238,13 @@ async def _publish(
     """
     node = context.node
     storage = FileStorage.of(context.node)
+    digest = blob.digest
     async with storage.lock:
         existing = await _find_same(node, new, digest)
         was_stored = storage.blobs.has(digest)
         await storage.run(commit)
         if existing is None:
-            file_id, writes = record_writes(node, new, digest, size, _backdate_ms(context, new))
+            file_id, writes = record_writes(node, new, blob, _backdate_ms(context, new))
         else:
             file_id = existing.id
             writes = repetition_writes(node.replica.store, existing, node.node_key)
@@ -291,17 +292,17 @@ def _backdate_ms(context: Context, new: NewFile) -> int | None:
 
 
 def record_writes(
-    node: Node, new: NewFile, digest: bytes, size: int, at_ms: int | None = None
+    node: Node, new: NewFile, blob: Blob, at_ms: int | None = None
 ) -> tuple[WorknodeId, list[Write]]:
     """Return the id and the writes of a new record of a blob that this node stores."""
     nonce = os.urandom(NONCE_BYTES)
     file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
+    fields = _fields(new, blob.digest, blob.size)
+    if node.node_key not in node.replica.store.scopes.full_readers:
+        fields[files.PROOF] = blob.proof
     return file_id, [
         Create(new.owner, files.KIND, nonce=nonce),
-        *(
-            SetRegister(file_id, NS_PLAIN, *item, at_ms)
-            for item in _fields(new, digest, size).items()
-        ),
+        *(SetRegister(file_id, NS_PLAIN, *item, at_ms) for item in fields.items()),
         AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key),
     ]
 

@@ -23,7 +23,7 @@ from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage import attempt_logs
-from mesh.storage.blobs import BlobStore
+from mesh.storage.blobs import Blob, BlobStore
 from mesh.worknode.outputs.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.syntax.text import id_bytes, id_text
@@ -169,10 +169,10 @@ class LogPublisher:
             for log, blob in zip(logs, stored, strict=True):
                 if blob is None:
                     self._running.add(log.task)
-                elif self._is_new(log, blob[1]):
+                elif self._is_new(log, blob.size):
                     meta = {"attempt": str(log.attempt)}
                     new = NewFile(log.task, f"attempt-{log.attempt}.log", ROLE_LOG, meta=meta)
-                    writes += record_writes(node, new, *blob)[1]
+                    writes += record_writes(node, new, blob)[1]
             if writes:
                 await node.submit(writes)
 
@@ -203,8 +203,8 @@ def _local_logs(home: Path, tasks: Collection[WorknodeId] | None) -> list[_Local
     return logs
 
 
-def _store(blobs: BlobStore, logs: Sequence[_LocalLog]) -> list[tuple[bytes, int] | None]:
-    """Store *logs* durably. Return each one's hash and size; None if it is gone or open again."""
+def _store(blobs: BlobStore, logs: Sequence[_LocalLog]) -> list[Blob | None]:
+    """Store *logs* durably. None stands for one that is gone or open again."""
     stored = [blobs.adopt(log.path, attempt_logs.is_being_written) for log in logs]
     blobs.sync()
     return stored

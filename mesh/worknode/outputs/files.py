@@ -32,6 +32,8 @@ PINNED: Final = "_pinned"
 DELETED: Final = "_deleted"
 EXECUTABLE: Final = "_executable"
 FROM_AGENT: Final = "_from_agent"
+#: Written by a restricted member, to show that it has had the content and not just its hash.
+PROOF: Final = "_proof"
 #: A task's log, in the comment namespace, of the files that people have added since its creation.
 ADDED: Final = "_added_files"
 #: The set of nodes that have confirmed a copy. It is in the comment namespace, so that a member
@@ -106,6 +108,15 @@ def digest_of(store: Store, node: WorknodeId) -> bytes | None:
     """Return the `digest` of a `file_record`, without reading the rest; None for other items."""
     content = _content(store, node)
     return None if content is None else content[0]
+
+
+def proof_to_check(store: Store, node: WorknodeId) -> bytes | None:
+    """Return the proof that a file's content must match; None if a full reader has named it."""
+    content = store.register(node, NS_PLAIN, CONTENT)
+    if content is None or store.order(dot_entry(content.dot))[0] in store.scopes.full_readers:
+        return None
+    proof = store.value(node, NS_PLAIN, PROOF)
+    return proof if isinstance(proof, bytes) else b""
 
 
 def _content(store: Store, node: WorknodeId) -> tuple[bytes, int, str] | None:
