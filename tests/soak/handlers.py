@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import tempfile
 import traceback
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from mesh import MeshError
+from mesh import MeshError, NotFound
 from tests.judging.programs import Job, Worker, content
 from tests.soak.service import ASYNC, COMMANDS, JOBS, REGIONS, THREADS, WORK
 
@@ -19,9 +20,17 @@ OPTIONS_BY_REGION = {"eu": {}, "us": {"grace": 5}}
 
 async def serve(session: Any, worker: Worker, host: str) -> None:
     loop = partial(session.serve, jobs=JOBS, **OPTIONS_BY_REGION[REGIONS[host]])
-    await asyncio.gather(
-        loop(worker.handle, under=ASYNC), loop(worker.handle_in_thread, under=THREADS)
-    )
+
+    async def serve_threads() -> None:
+        # A restricted guest sees this folder only once it has a grant on it.
+        while True:
+            with suppress(NotFound):
+                await session.show(THREADS)
+                break
+            await asyncio.sleep(1)
+        await loop(worker.handle_in_thread, under=THREADS)
+
+    await asyncio.gather(loop(worker.handle, under=ASYNC), serve_threads())
 
 
 async def reply(call: dict[str, Any], *owners: Any) -> dict[str, Any]:
