@@ -25,7 +25,7 @@ from mesh.replica.rights import may_read
 from mesh.swarm.regions import still_idle
 from mesh.worknode.lookup.names import WorknodeRef, path_of, reference
 from mesh.worknode.syntax.text import id_text, iso
-from mesh.worknode.system.node_profile import has_left, profile_id
+from mesh.worknode.system.node_profile import has_left
 
 #: How long the workers of a machine that does not respond are listed. It may never come back.
 AWAY_S_MAX: Final = 3_600
@@ -206,9 +206,10 @@ class Machine:
         named = worker.status.session
         claims = self._claims.get(session_id(named) if named else worker.process, [])
         store = self._node.replica.store
-        if not store.exists(profile_id(store, self._author)) and len(self._workers) == 1:
+        is_unseen = store.author in store.scopes.restricted and not self._is_own
+        if is_unseen and len(self._workers) == 1:
             # A restricted member lacks the records that tie a claim to a process.
-            claims = self._claims.get(None, [])
+            claims = claims or self._claims.get(None, [])
         return sorted(claim for claim in claims if is_within(store, claim[1], worker.subtree))
 
     @cached_property
