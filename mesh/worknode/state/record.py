@@ -23,7 +23,7 @@ from crdt.cells import (
 from crdt.classes import define, field, statically_frozen
 from crdt.codec import INT_MAX, Value, decode_first, decode_trusted, encode_valid, unpack
 from crdt.tree import Move
-from mesh.worknode.state.task_state import COMPLETED, EntryOrder, Step, TaskState
+from mesh.worknode.state.task_state import COMPLETED, REFUSED, EntryOrder, Step, TaskState
 
 #: A field's value nests up to 13 deep, and is itself 4 deep in a record.
 _DEPTH_MAX: Final = 24
@@ -127,6 +127,8 @@ class Worknode:
             if self._task_state is None or self._state_inputs != made_of:
                 steps = [step for step in self.steps if self._is_allowed(step, order)]
                 self._task_state = TaskState.replay(steps, order, skipped_max=INT_MAX)
+                for step in self.steps:
+                    self._task_state.outcomes.setdefault(step.at, REFUSED)
                 self._state_inputs = made_of
             return self._task_state
         if not self.steps:

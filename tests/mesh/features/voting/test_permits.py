@@ -12,6 +12,7 @@ import trio.testing
 from mesh.core.errors import Conflict, Precondition, Unavailable
 from mesh.core.inputs import Decide, Input, PassOn
 from mesh.node.node import Node
+from mesh.worknode.state.record import PERMITS
 from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.voters import claimed
@@ -27,6 +28,21 @@ async def test_incomplete_claim_leaves_the_task_available(tmp_path: Path) -> Non
             await anna.do("done", node=task)
         await mesh.agree(anna, bert)
         assert await claimed(bert, task)
+
+
+async def test_a_task_is_shown_after_its_claim_has_lost_its_permit(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("voters_add", who=anna.node.node_key.hex())
+        task = await anna.new("deploy", exclusive=True)
+        assert await claimed(anna, task)
+        await anna.do("release", node=task)
+        # As if a revocation had undone the permit.
+        del anna.node.replica.store.worknodes[id_bytes(task)].cells[PERMITS]
+
+        shown = await anna.do("show", node=task)
+
+        assert [it["outcome"] for it in shown["attempts"]] == ["lost"]
 
 
 async def test_sessions_of_one_node_do_not_steal_each_others_claim(
