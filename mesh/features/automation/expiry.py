@@ -20,6 +20,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied
 from mesh.core.writes import ReleaseTask, SetRegister, Write
+from mesh.engine.majority import STOPPED_MS
 from mesh.features.access.rights import grant_end_ms, has_lost_permission
 from mesh.features.agents.registry import agent_writes
 from mesh.features.automation.ownership import was_set_with
@@ -35,6 +36,7 @@ from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.text import id_text
 lazy from mesh.features.automation.triggers import all_triggers
+lazy from mesh.features.splits.majority import standing_for
 lazy from mesh.worknode.lifecycle.writer import HistoryWriter
 
 _INTERVAL_S: Final = 1.0
@@ -68,6 +70,15 @@ class _GrantEnds:
     #: The digest of all grants and revocations when the index was last updated.
     _authority: bytes = b""
     _ends_ms: dict[WorknodeId, int] = field(factory=dict)
+    #: When each orphaned claim of another node was found, in monotonic time.
+    _found_ms: dict[WorknodeId, int] = field(factory=dict)
+
+    def may_still_run(self, node: Node, task_id: WorknodeId) -> bool:
+        """Whether a majority must leave another node more time to stop its orphaned run."""
+        if task_id in node.tasks.claims_of(node.node_key) or not standing_for(node, task_id):
+            return False
+        now_ms = node.now().mono_ms
+        return now_ms < self._found_ms.setdefault(task_id, now_ms) + STOPPED_MS
 
     def ended(self, node: Node, now_ms: int) -> list[WorknodeId]:
         """
@@ -92,6 +103,7 @@ class _GrantEnds:
                 if end_ms < NEVER_MS:
                     self._ends_ms[task_id] = end_ms
         self._feed.changed.clear()
+        self._found_ms = {it: ms for it, ms in self._found_ms.items() if it in self._ends_ms}
         return [task_id for task_id, end_ms in self._ends_ms.items() if end_ms <= now_ms]
 
 
@@ -109,10 +121,12 @@ async def clean_up(node: Node) -> None:
         tokens.revoke(restored.name, now_ms)
     valid = tokens.valid(now_ms)
     ended = tokens.ended(now_ms)
-    ending = node.services.get(_GrantEnds).ended(node, now_ms + _NOTICE_MS)
+    grant_ends = node.services.get(_GrantEnds)
+    ending = grant_ends.ended(node, now_ms + _NOTICE_MS)
     limited = [*ended, *(token for token in valid if token.under)]
     for task_id in sorted({*ending, *_claimed_with(node, limited)}):
-        if cause := _why_orphaned(node, task_id, valid, ended):
+        cause = _why_orphaned(node, task_id, valid, ended)
+        if cause and not grant_ends.may_still_run(node, task_id):
             await _release(node, task_id, cause)
     for token in ended:
         if not token.is_browser:

@@ -1,0 +1,44 @@
+"""Under a majority, a revoked machine's run has stopped before another machine repeats it."""
+
+from contextlib import suppress
+
+import anyio
+import pytest
+
+import mesh
+from tests.restricted.site import PUBLIC
+
+
+@pytest.mark.full
+def test_a_revoked_machines_task_starts_again_only_after_its_run_has_stopped(site):
+    site.office.set_majority(PUBLIC, ["office"])
+    seen = []
+
+    def program(name):
+        async def handle(task):
+            seen.append(f"{name} starts")
+            try:
+                await anyio.sleep(600)
+            finally:
+                # A run may need a moment to clean up.
+                with anyio.CancelScope(shield=True):
+                    await anyio.sleep(3)
+                seen.append(f"{name} stops")
+
+        async def serve(m):
+            with suppress(mesh.MeshError):
+                await m.serve(handle, under=PUBLIC)
+
+        return serve
+
+    site.office.create("Page", under=PUBLIC)
+    site.cluster.converge()
+    site.cluster.start("rent", program("rent"))
+    site.until(lambda: seen)
+    site.cluster.start("office", program("office"))
+    site.sleep(2)
+
+    site.office.ask("revoke", who="rent", yes=True)
+
+    site.until(lambda: "office starts" in seen)
+    assert seen == ["rent starts", "rent stops", "office starts"]
