@@ -29,7 +29,7 @@ class MemberScopes:
         has_subtrees: Whether any of them is less than the whole mesh.
         restricted: The sorted scopes of the restricted grants of each member or ticket that has
             never been a full reader without an end.
-        full_readers: The members and tickets that are or have been full readers.
+        full_readers: The members and tickets that are or have been full readers without an end.
         version: Increases with each change.
     """
 

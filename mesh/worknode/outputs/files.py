@@ -32,7 +32,7 @@ PINNED: Final = "_pinned"
 DELETED: Final = "_deleted"
 EXECUTABLE: Final = "_executable"
 FROM_AGENT: Final = "_from_agent"
-#: Written by a restricted member, to show that it has had the content and not just its hash.
+#: Shows that a member that is or may become restricted has had the content, not just its hash.
 PROOF: Final = "_proof"
 #: A task's log, in the comment namespace, of the files that people have added since its creation.
 ADDED: Final = "_added_files"
@@ -113,7 +113,7 @@ def digest_of(store: Store, node: WorknodeId) -> bytes | None:
 def proof_to_check(store: Store, node: WorknodeId) -> bytes | None:
     """Return the proof that a file's content must match; None if a full reader has named it."""
     content = store.register(node, NS_PLAIN, CONTENT)
-    if content is None or store.order(dot_entry(content.dot))[0] in store.scopes.full_readers:
+    if content is None or store.order(dot_entry(content.dot))[0] not in store.scopes.restricted:
         return None
     proof = store.value(node, NS_PLAIN, PROOF)
     return proof if isinstance(proof, bytes) else b""
