@@ -300,7 +300,7 @@ class _Resigner:
         seq, prev = own_log.tip if own_log is not None else (0, self.mesh_id)
         hlc = self.entry_store.clock.tick(0)
         kind = old.kind
-        if (data := self.entry_store.data_of(evolve(entry, body=body))) is not None:
+        if (data := self.entry_store.keychain.data_of(evolve(entry, body=body))) is not None:
             data = self._renumbered(data, age=hlc - old.hlc, first=first, old=old.seq, new=seq + 1)
             kind, body = self._encoded(data, Position(self.mesh_id, old.author, seq + 1))
         resigned = make_entry(
