@@ -90,7 +90,7 @@ def test_three_machines_start_each_task_once_within_its_limits_across_a_split():
     def handle(task):
         claimed_s = datetime.fromisoformat(task["claim"]["since"]).timestamp()
         starts.append((task.title, claimed_s))
-        time.sleep(2)
+        time.sleep(2.002)  # A claim's time is cut to whole milliseconds.
 
     with Cluster(3, virtual=True) as cluster, cluster.connect("node-1") as m:
         hosts = cluster.names
