@@ -110,7 +110,7 @@ async def test_an_absent_members_plain_entries_wait_for_the_keeper(tmp_path):
     async with running(rent) as carl, running(laptop, carl) as ben:
         await until(lambda: conversion.is_converted(ben.replica) and not ben.pruner.rewrite)
         await add(ben, website, "page later")
-        assert conversion.unsealed(ben.replica) == 4
+        assert conversion.unencrypted(ben.replica) == 4
         async with running(anna.home.path, ben) as anna:
             await until(lambda: "page later" in titles(anna))
             assert b"SECRET" not in stored_text(carl)
@@ -118,4 +118,4 @@ async def test_an_absent_members_plain_entries_wait_for_the_keeper(tmp_path):
             await agree(anna, ben, carl)
             assert titles(carl) == {"Website", "page before", "page offline", "page later"}
             assert b"SECRET" not in stored_text(carl)
-            assert conversion.unsealed(ben.replica) == 0
+            assert conversion.unencrypted(ben.replica) == 0

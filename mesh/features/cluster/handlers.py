@@ -187,7 +187,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "majorities": majority_views(context),
         "recovery_code_file": _recovery_code_file(context),
         "reads": subtrees_read_by(context, context.node.node_key),
-        "unencrypted": conversion.unsealed(context.node.replica),
+        "unencrypted": conversion.unencrypted(context.node.replica),
     }
 
 

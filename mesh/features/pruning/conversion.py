@@ -78,7 +78,7 @@ def _has_plain_rest(replica: Replica) -> bool:
     return any(floors.seq((it, LANE_DATA)) > ledger.floor((it, LANE_DATA)) for it in authors)
 
 
-def unsealed(replica: Replica) -> int:
+def unencrypted(replica: Replica) -> int:
     """Count the plain entries that restricted members cannot get until the keeper prunes."""
     return sum(_late_counts(replica).values()) if replica.entry_store.keychain.is_on else 0
 

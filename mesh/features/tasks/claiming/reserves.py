@@ -38,7 +38,7 @@ lazy from mesh.features.tasks.steering.instructions import is_handlers
 #: this may be. Guesses.
 ASSUMED: Final = Use(tokens=300_000, cost_micros=1_000_000)
 ASSUMED_MAX: Final = 0.2
-#: A new run needs no more than this, so that one expensive run bars no handler for good.
+#: A new run needs no more than this, so that one costly run cannot stop a handler for ever.
 NEEDED_MAX: Final = 0.25
 #: But a task without stored steps needs what a typical run has used, up to this.
 TYPICAL_MAX: Final = 0.75
