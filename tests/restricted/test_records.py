@@ -273,7 +273,7 @@ def test_a_hint_advises_no_more_than_one_task_for_a_day(site):
     with site.cluster.connect("reader") as reader, pytest.raises(mesh.Denied) as caught:
         reader.update(task, set={"priority": 1})
     assert caught.value.hint.endswith(f"mesh grant reader {task.id} --role worker --ttl 1d")
-    for place in ("/", "/Wiki", INTERNAL):
-        with pytest.raises((mesh.Denied, mesh.NotFound)) as caught:
+    for place, error in (("/", mesh.Denied), ("/Wiki", mesh.Denied), (INTERNAL, mesh.NotFound)):
+        with pytest.raises(error) as caught:
             site.rent.create("Page", under=place)
         assert "mesh grant" not in caught.value.hint
