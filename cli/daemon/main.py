@@ -91,7 +91,8 @@ def import_services() -> None:
     a background node, whose parent is waiting to exit.
     """
     gc.disable()  # See `run`.
-    # The monitor imports nearly all other services, since it checks them.
+    # The health checks import nearly all services, and the monitor runs them at once.
+    import_module("mesh.features.monitoring.checks")
     import_module("mesh.features.monitoring.monitor")
 
 
