@@ -95,7 +95,9 @@ def test_assistant_starts_with_one_command_and_its_own_mocks(python, tmp_path):
     assert program.returncode == 143
 
 
-def test_regions_both_work_and_finish_the_batch(python):
-    output = python("partition.py")
-    assert "120 summaries from" in output
-    assert re.search(r"Europe: [1-9]\d*; in America: [1-9]", output), output
+def test_regions_contractor_works_in_one_project_and_reads_no_other(python):
+    output = python("tour.py")
+    assert "ohio has 15 results" in output and "ohio has 18 results" in output, output
+    assert "rent has 6 results: 3 Public by ohio, 3 Public by rent\n" in output, output
+    assert "rent asks for an article of Internal: no item matches" in output, output
+    assert re.search(r"paris has 21 results: .* 3 Public by rent\n$", output), output

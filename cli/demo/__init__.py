@@ -6,5 +6,5 @@ printed reports something that was just done or measured. The agents are scripts
 
 `__main__` chooses what to show, and `machines` starts the nodes. `landing` takes the goal to landed
 code, with `scripted_agent` in every role. `backlog` needs no git: its workers share an imported
-backlog. `regions` cuts a Python swarm apart, and lets it agree again.
+backlog. The demo begins with `examples/regions/tour.py`, a Python swarm with a restricted member.
 """

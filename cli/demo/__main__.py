@@ -11,11 +11,16 @@ import tempfile
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Final
 
-from cli.demo import backlog, landing, regions
+from cli.demo import backlog, landing
 from cli.demo.machines import DemoFailed, Machine, form_mesh, heading
 from mesh.api.socket.client import NotRunning
 from mesh.core.errors import MeshError
+
+_TOUR: Final = Path(__file__).parents[2] / "examples/regions/tour.py"
+#: The limit for the tour, which takes about 12 s on an idle machine.
+_TOUR_TIMEOUT_S: Final = 180.0
 
 
 def main() -> int:
@@ -38,8 +43,8 @@ def main() -> int:
             stack.callback(machine.end)
         try:
             if data is None and not options.ui:
-                heading("== A swarm of Python agents ==")
-                regions.run()
+                heading("== A research pipeline in two regions, with a contractor ==")
+                _run_tour()
                 heading("== Workers on three machines ==")
             form_mesh(machines)
             if options.ui:
@@ -55,6 +60,13 @@ def main() -> int:
             return 1
     print(f"\nDone in {time.monotonic() - began_s:.0f} s; all processes and files are removed.")
     return 0
+
+
+def _run_tour() -> None:
+    """Run the tour of `examples/regions` as its reader would. Raises DemoFailed."""
+    command = [sys.executable, "-u", str(_TOUR)]
+    if subprocess.run(command, timeout=_TOUR_TIMEOUT_S, check=False).returncode:  # noqa: S603 - our own interpreter and example
+        raise DemoFailed(f"{_TOUR} has failed; its error is above")
 
 
 def _serve_ui(machines: list[Machine]) -> None:

@@ -34,8 +34,8 @@ def test_the_demo_meets_a_rejection_a_conflict_a_kill_and_a_gap(
 ) -> None:
     output = demo(tmp_path)
     for text in (
-        "us knows 30 results",
-        "us knows 40 results",
+        "ohio has 18 results",
+        "3 Public by rent",
         "SCRIPTED",
         "merge conflict with main in operators.py",
         "leftover numbers must be an error",
