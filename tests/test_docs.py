@@ -195,6 +195,12 @@ def test_a_guide_has_no_table_and_no_older_version_and_links_to_its_rules() -> N
         assert "](../reference/" in prose(page), page.name
 
 
+@pytest.mark.parametrize("name", ["research.py", "order.py", "partition.py"])
+def test_the_guide_to_regions_shows_the_code_of_its_example(name: str) -> None:
+    code = (ROOT / "examples/regions" / name).read_text().split('"""\n\n', 1)[1]
+    assert f"```python\n# {name}\n{code}```" in (DOCS / "guides/run-across-regions.md").read_text()
+
+
 @pytest.mark.full
 @pytest.mark.skipif(
     importlib.util.find_spec("material") is None or importlib.util.find_spec("mkdocs") is None,

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
         "look-after-a-node",
         "resume-and-approve",
         "run-a-batch",
+        "run-across-regions",
         "run-on-three-hosts",
         "serve-many-customers",
         "steal-work",
