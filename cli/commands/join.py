@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -286,9 +287,11 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
             "no ticket was given, and joining without one needs a terminal",
             hint="ask a member for the output of `mesh invite`, then: mesh join TICKET",
         )
-    from cli.commands.approve import ticket_from_nearby  # noqa: PLC0415 - the network, when needed
+    import trio  # noqa: PLC0415 - slow to import
 
-    return ticket_from_nearby(app, name)
+    from mesh.api.nearby_join import ticket_from_nearby  # noqa: PLC0415 - as above
+
+    return trio.run(partial(ticket_from_nearby, name, note=app.note, progress=app.progress))
 
 
 def _piped() -> str:

@@ -23,6 +23,7 @@ A node inside a program:
 - `node_thread` runs their node on a thread, where the rest of the program cannot block it.
 - `joining` splits a text into tickets and undoes a failed join, also for `mesh join`, which reads
   its ticket in `cli.commands.join`.
+- `nearby_join` gets a ticket from a member on the local network, also for `mesh join`.
 - `connection_warnings` warns the program when its node has lost a relay or all of its peers.
 - `settings` has the table of a node's settings, and reads `config.toml`, also for `mesh up`.
 - `background` lists a node's background services and restarts one that fails, also for `mesh up`.

@@ -26,7 +26,7 @@ from mesh.api.sdk.connection import Unopened
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.process.termination import TERMINATION
 from mesh.api.sdk.session import Session
-from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
+from mesh.core.errors import Denied, LocalError, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.core.local_network import local_network_problem
@@ -44,12 +44,14 @@ from mesh.storage.home import Home, default_home
 from mesh.storage.replacing import replace_file
 from mesh.transport.routes import Routes
 from mesh.worknode.syntax.text import iso
+lazy from mesh.api.nearby_join import ticket_from_nearby
 lazy from mesh.features.cluster.handover import hand_over, has_taker
 lazy from mesh.node.ticket_exchange import ticket_for
 
 _POLL_S: Final = 0.05
 _SLOW_POLL_S: Final = 1.0
 _GITIGNORE: Final = ".gitignore"
+_NO_TICKET: Final = "pass the output of `mesh invite`, or found a mesh with mesh.init"
 _BUSY_MEMBER: Final = "a member has answered, but is slow: raise `timeout_s`, and join again"
 _NO_MEMBER: Final = (
     "start a member, name one in `peers`, or raise `timeout_s`; then join again. If no member can "
@@ -190,7 +192,9 @@ def join(
     waits until a permanent member has this node's writes and files, or else logs a warning.
 
     Args:
-        ticket: The output of `mesh invite`. A home that is a member needs none.
+        ticket: The output of `mesh invite`. A home that is a member needs none. Without one, a
+            program in a terminal asks to join a mesh on the local network, as `mesh join` does,
+            and waits until a member runs `mesh approve`.
         home: The node's folder, for one program at a time. The default is that of `connect`.
         session: As for `connect`.
         name: The name with which the node joins; by default the host's.
@@ -207,8 +211,8 @@ def join(
 
     Raises:
         UsageError: The ticket is mistyped, or an argument is invalid.
-        Precondition: The home is no member, and the ticket is missing or has expired.
-        Denied: The ticket was refused, or this node has been revoked or has expired.
+        Precondition: The home is no member, and its ticket has expired, or it has got none.
+        Denied: The ticket or the code was refused, or this node has been revoked or has expired.
         Unavailable: The first join reached no member in time. It can be repeated.
         Conflict: The home is in use, or belongs to another mesh.
     """
@@ -308,6 +312,8 @@ async def _running(plan: _Plan) -> AsyncIterator[Node]:
 @asynccontextmanager
 async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
     """Yield a node that is a member. A refusal leaves a new home as it was."""
+    if not ticket and plan.on_founded is None and mesh_in(plan.home) is None:
+        ticket = await _approved_ticket(plan)
     home = Home(plan.home)
     existing = joining.existing_files(plan.home)
     is_new, is_own_folder = not home.exists, not os.path.lexists(plan.home)  # noqa: ASYNC240
@@ -347,13 +353,35 @@ async def _prepare(plan: _Plan, ticket: str, routes: Routes) -> None:
         # A program may be given a new ticket at each start.
         with suppress(OtherTicket):
             prepare_join(plan.home, ticket, plan.name, wall_ms())
-    elif mesh_in(plan.home) is None:
-        if plan.on_founded is None:
-            raise Precondition(
-                f"{plan.home} belongs to no mesh, and no ticket was given",
-                hint="pass the output of `mesh invite`, or found a mesh with mesh.init",
-            )
+    elif plan.on_founded is not None and mesh_in(plan.home) is None:
         plan.on_founded(init_mesh(plan.home, plan.name, wall_ms()).recovery_code)
+
+
+async def _approved_ticket(plan: _Plan) -> str:
+    """Get a ticket from a member on the local network. That needs a person at each machine."""
+    problem = f"{plan.home} belongs to no mesh, and no ticket was given"
+    if not plan.mdns:
+        raise Precondition(problem, hint=_NO_TICKET)
+    if not _has_terminal():
+        hint = f"{_NO_TICKET}; to join on the local network, start the program in a terminal"
+        raise Precondition(problem, hint=hint)
+    try:
+        return await ticket_from_nearby(plan.name, note=_tell, progress=lambda _: None)
+    except Denied:
+        raise
+    except LocalError as error:
+        raise Precondition(f"{problem}; {error.message}", hint=_NO_TICKET) from None
+
+
+def _has_terminal() -> bool:
+    # A service may have no such streams, and those of a notebook or an IDE have no descriptor.
+    with suppress(AttributeError, OSError, ValueError):
+        return os.isatty(sys.stdin.fileno())
+    return False
+
+
+def _tell(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
 
 
 async def _sync(node: Node, timeout_s: float, *, is_new: bool) -> None:

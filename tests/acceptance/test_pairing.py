@@ -21,15 +21,23 @@ pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
 CODE = re.compile(r"The code is +(\d{3} \d{3})")
 WAIT_S_MAX = 40.0
+AGENT = """
+import mesh
+
+with mesh.join(name="carl") as m:
+    print("sees", [it.title for it in m.list(kind="task")])
+    m.create("reply")
+"""
 
 
 class Terminal:
     """A command run on a pseudo-terminal, whose output can be read and answered."""
 
-    def __init__(self, host: Host, *arguments: str) -> None:
+    def __init__(self, host: Host, *arguments: str, program: str = "") -> None:
         self.near, far = pty.openpty()
+        run = ("-c", program) if program else ("-m", "cli")
         self.process = subprocess.Popen(
-            [*host.prefix, sys.executable, "-m", "cli", *arguments],
+            [*host.prefix, sys.executable, *run, *arguments],
             cwd=REPOSITORY,
             env=host._environment({}),
             stdin=far,
@@ -83,3 +91,24 @@ def test_pairing_admits_a_machine_after_code_comparison(network: Networks) -> No
     wait_equal([a, b], within_s=WAIT_S_MAX)
     assert [row["title"] for row in b.call("list")] == ["plan"]
     wait_until(lambda: not has_join_request(a)(), "the request is gone", within_s=WAIT_S_MAX)
+
+
+def test_a_program_is_approved_once_and_then_starts_by_itself(network: Networks) -> None:
+    a, b = network("ab")
+    a.mesh("init", "--name", "acme", "--node-name", "anna")
+    a.up()
+    a.call("create", title="plan")
+    joining = Terminal(b, program=AGENT)
+    assert "acme" in joining.until("join it?")
+    joining.type("y")
+    wait_until(has_join_request(a), "a receives the request", within_s=WAIT_S_MAX)
+    code = a.call("approve", who="carl")["code"]
+    assert CODE.findall(joining.until("show the same?")) == [code]
+    joining.type("y")
+    assert a.call("approve", code=code)["done"]
+    joining.until("sees ['plan']")
+    assert joining.end() == 0
+    assert [row["title"] for row in a.call("list", kind="task")] == ["plan", "reply"]
+    again = Terminal(b, program=AGENT)
+    again.until("sees ['plan', 'reply']")
+    assert again.end() == 0
