@@ -3,8 +3,8 @@ Name resolution: from an id, a unique id prefix, a path or a tracker's id to an 
 
 Ids take precedence: a text that is the prefix of an existing id means that item. A path starts
 at the root (`/acme/engineering/x`, with or without the mesh's name), and its components are titles
-as `mesh.worknode.lookup.names.safe_name` writes them. An imported item also has its id in the
-source.
+as `mesh.worknode.lookup.names.safe_name` writes them. If no such path exists, the first component
+may be an id (`4ozx/report.md`). An imported item also has its id in the source.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
@@ -76,6 +77,8 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
         parts = [part for part in text.split("/") if part]
         # Try the exact spelling first, since two names may differ only in case.
         matches = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
+    if not matches:
+        matches = _below_id(replica, text)
     if not matches and _SOURCE_ID.fullmatch(text):
         matches = _by_source_id(replica, text)
     if not matches:
@@ -93,9 +96,10 @@ def _may_be_outside(replica: Readable, text: str) -> bool:
     store = replica.store
     parts = [part for part in text.split("/") if part]
     paths = (_by_path(replica, parts[:length], searchable) for length in range(1, len(parts)))
+    above = chain(by_prefix(store, text.partition("/")[0]), *paths)
     subtrees = store.scopes.restricted[store.author]
     origins = store.authorization_origins()
-    return not any(origins.is_within(item, subtrees) for found in paths for item in found)
+    return not any(origins.is_within(item, subtrees) for item in above)
 
 
 def resolve_archived(replica: Readable, text: str) -> WorknodeId:
@@ -133,6 +137,18 @@ def by_prefix(store: Store, text: str) -> list[WorknodeId]:
     if (whole := id_bytes(text)) is not None and whole in store.origins:
         return [whole] if store.exists(whole) else []
     return [node for node in prefixed(store, text) if store.exists(node)]
+
+
+def _below_id(replica: Readable, text: str) -> list[WorknodeId]:
+    """Return the items at the path *text*, which begins with an id or its prefix."""
+    first, _, rest = text.partition("/")
+    names = [name for name in rest.split("/") if name]
+    return [
+        item
+        for start in by_prefix(replica.store, first)
+        for item in _descend(replica, start, names, composed)
+        or _descend(replica, start, names, searchable)
+    ]
 
 
 def _by_source_id(replica: Readable, text: str) -> list[WorknodeId]:

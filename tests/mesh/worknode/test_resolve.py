@@ -139,3 +139,17 @@ def test_prefixes_agree_with_a_scan(ids: list[bytes], data: st.DataObject) -> No
     for created in ids:
         short = short_id(node.replica, created)
         assert [n for n in known if id_text(n).startswith(short)] == [created]
+
+
+def test_a_path_may_begin_with_an_id_unless_a_name_fits() -> None:
+    node = a_node()
+    task = create_item(node, "Benchmark", under=create_item(node, "Project"))
+    file = create_item(node, "article.md", under=task)
+    short = short_id(node.replica, task)
+    for start in (short, id_text(task)):
+        assert resolve(node.replica, f"{start}/Article.md") == file
+    for text in (f"{short}/other.md", f"/{short}/article.md"):
+        with pytest.raises(NotFound):
+            resolve(node.replica, text)
+    named = create_item(node, "article.md", under=create_item(node, short))
+    assert resolve(node.replica, f"{short}/article.md") == named
