@@ -59,9 +59,7 @@ def _on_cluster[T](run: Callable[[Plan], T], plans: Iterable[Plan], address: str
     try:
         from distributed import Client, as_completed  # noqa: PLC0415 - an extra, and heavy
     except ImportError as error:
-        raise ClusterMissing(
-            "--cluster needs Dask: pip install distributed, or the extra worknode-mesh[cluster]"
-        ) from error
+        raise ClusterMissing("--cluster needs Dask: pip install distributed") from error
     with Client(address) as client:
         # Not pure, so that Dask runs a repeated plan twice; replay comparisons depend on that.
         futures = client.map(run, list(plans), pure=False)

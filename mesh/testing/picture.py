@@ -49,7 +49,7 @@ def draw(picture: Picture, folder: Path) -> Path:
     except ImportError:
         raise Precondition(
             "the picture needs the package matplotlib",
-            hint="install it: pip install 'worknode-mesh[testing]'",
+            hint="install it: pip install matplotlib",
         ) from None
     total_s = max(picture.elapsed_s, 1.0)
     unit, unit_s = next((it for it in _UNITS if total_s >= 3 * it[1]), _UNITS[-1])

@@ -655,7 +655,7 @@ def _time_machine() -> Any:
     except ImportError:
         raise Precondition(
             "virtual time needs the package time-machine",
-            hint="install it: pip install 'worknode-mesh[testing]'",
+            hint="install it: pip install time-machine",
         ) from None
     return time_machine
 

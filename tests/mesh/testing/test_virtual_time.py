@@ -377,4 +377,4 @@ def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "time_machine", None)
     with pytest.raises(Precondition) as caught, virtual_time(1):
         pass
-    assert "worknode-mesh[testing]" in caught.value.hint
+    assert "pip install time-machine" in caught.value.hint
