@@ -161,8 +161,22 @@ def _silence_of(node: Node, member: NodeKey, name: str) -> Problem:
         own = node.name or node.node_key.hex()[:8]
         found = f"the node {label} is down, or {own} is offline: it reaches no other machine"
         return Problem(member.hex(), found, f"check the network of {own}; then see: mesh peers")
+    if region := _silent_region(node, member):
+        found = f"the node {label} is down or cut off: its whole region {region} is silent"
+        return Problem(member.hex(), found, f"check the network to {region}; then see: mesh peers")
     remedy = f"check that machine; if it is gone: mesh forget {short} [--everywhere]"
     return Problem(member.hex(), f"the node {label} is down: its heartbeats have stopped", remedy)
+
+
+def _silent_region(node: Node, member: NodeKey) -> str:
+    """Return the region of *member*, if that has several machines and none of them is heard."""
+    beats = node.beats
+    beat = beats.last_beat(member)
+    if beat is None or beat.region in {"", beats.region, *beats.alive(node.now()).values()}:
+        return ""
+    others = (key for key in beats.heard if key != member and beats.is_expected(key))
+    regions = (it.region for it in map(beats.last_beat, others) if it is not None)
+    return beat.region if beat.region in regions else ""
 
 
 def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:

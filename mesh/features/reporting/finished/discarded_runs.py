@@ -84,7 +84,7 @@ async def repeats(context: Context, tasks: Iterable[WorknodeId]) -> Repeats:
         return {}
     return {
         "discarded_steps": {id_text(task): steps for task, steps in found.items()},
-        "remedy_for_repeats": _remedy(context, next(iter(found))),
+        "remedy_for_repeats": _remedy(context, found),
     }
 
 
@@ -105,21 +105,29 @@ def discarded_steps(context: Context, task: WorknodeId) -> list[DiscardedStep]:
     ]
 
 
-def _remedy(context: Context, task: WorknodeId) -> str:
-    """Name the setting that would have kept a partition from repeating the steps of *task*."""
+def _remedy(context: Context, tasks: Iterable[WorknodeId]) -> str:
+    """Name the settings that would have kept a partition from repeating the steps of *tasks*."""
     replica = context.node.replica
-    above = lineage(replica.store, task)[1:]
-    if context.node.tasks.settings.hosts_of(above) is not None:
-        return f"steps ran twice {DESPITE_MAJORITY}"
-    if context.node.tasks.settings.shared_since_ms(above) is not None:
-        is_by_region = context.node.tasks.settings.is_shared_by_region(task)
-        return f"steps ran twice {DESPITE_SHARE_BY_REGION if is_by_region else DESPITE_SHARE}"
-    swarm = next((it for it in above if kind_of(replica.store, it) == "swarm"), None)
-    name = "SWARM" if swarm is None else short_id(replica, swarm)
-    return (
-        f"so that only one side of a partition starts a task: mesh update {name} "
-        "--set when_apart=share, and to keep tasks in their regions also --set share_by=region"
-    )
+    settings = context.node.tasks.settings
+    swarms, causes = [], []
+    for task in tasks:
+        above = lineage(replica.store, task)[1:]
+        if settings.hosts_of(above) is not None:
+            causes.append(DESPITE_MAJORITY)
+        elif settings.shared_since_ms(above) is not None:
+            is_by_region = settings.is_shared_by_region(task)
+            causes.append(DESPITE_SHARE_BY_REGION if is_by_region else DESPITE_SHARE)
+        else:
+            swarm = next((it for it in above if kind_of(replica.store, it) == "swarm"), None)
+            swarms.append("SWARM" if swarm is None else short_id(replica, swarm))
+    remedies = [f"steps ran twice {cause}" for cause in dict.fromkeys(causes)]
+    if swarms:
+        remedies.append(
+            "so that only one side of a partition starts a task: mesh update "
+            f"{' '.join(dict.fromkeys(swarms))} --set when_apart=share, and to keep tasks in their "
+            "regions also --set share_by=region"
+        )
+    return "; ".join(remedies)
 
 
 def divergence_of(replica: Replica, task: WorknodeId) -> str | None:

@@ -18,6 +18,7 @@ from mesh.gossip.targets import PeerView
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
+from mesh.testing import Cluster
 from mesh.worknode.lookup.reading import read_fields
 from mesh.worknode.state.store import STATUS
 from tests.mesh.features.members import mesh_of
@@ -136,3 +137,19 @@ async def test_a_clean_stop_is_no_outage_after_dialling_it_has_failed(tmp_path, 
         assert not list(peer_down.down_peers(node))
         monkeypatch.setattr(peer_down, "_SHUTDOWN_REASON", "never sent")
         assert list(peer_down.down_peers(node))
+
+
+@pytest.mark.full
+def test_a_split_is_told_from_a_machine_that_is_down() -> None:
+    regions = {"paris": "eu", "rome": "eu", "ohio": "us", "utah": "us"}
+    with Cluster(regions, virtual=True) as cluster, cluster.connect("paris") as paris:
+
+        def report() -> str:
+            cluster.sleep("3m")
+            return str(paris.ask("health"))
+
+        cluster.sleep("30s")
+        cluster.unlink("ohio", ["paris", "rome", "utah"])
+        assert "is down: its heartbeats" in report()
+        cluster.unlink("utah", ["paris", "rome"])
+        assert report().count("its whole region us is silent") >= 2

@@ -98,6 +98,23 @@ def test_the_report_counts_the_tasks_whose_steps_the_handlers_have_repeated(is_p
         assert summary["discarded_steps"] == listed
 
 
+def test_the_remedy_names_each_swarm_with_repeats():
+    def process(_, task):
+        task.step("scan", time.sleep, 1)
+
+    with service(process) as (cluster, paris, ohio):
+        swarms = [paris.create(it, kind="swarm", under="/Orders") for it in ("Public", "Internal")]
+        cluster.converge()
+        cluster.partition("paris", "ohio")
+        for m in (paris, ohio):
+            for swarm in swarms:
+                m.create("Scan", under=swarm.id, key="scan")
+        cluster.sleep(60)
+        heal(cluster)
+        command = paris.ask("report")["remedy_for_repeats"].partition("mesh update ")[2]
+        assert set(command.partition(" --set")[0].split()) == {it.short for it in swarms}
+
+
 def other_step(_, task):
     task.step("ship" if task.receive(timeout=15) else "cancel", bool)
 
