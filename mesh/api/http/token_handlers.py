@@ -26,6 +26,7 @@ from mesh.operations.tokens import (
     is_browser_name,
     unknown,
 )
+from mesh.replica.write.grants import may_issue, scopes_under
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.syntax.text import id_text, iso, parse_duration
 
@@ -118,12 +119,16 @@ async def confine_session(
             "be confined to a subtree",
             hint="choose another session name: --as SESSION",
         )
-    own_grant = next(iter(session_grants.candidates(b"", node.now())), None)
+    delegable = (
+        perms & grant.perms & ~DELEGATE
+        for grant in session_grants.candidates(b"", node.now())
+        if may_issue(grant, 0) and scopes_under(grant, (under,), node.replica.store) is not None
+    )
     await node.issue_grant(
         node.node_key,
         akind=SESSION,
         scopes=(under,),
-        perms=perms & ~DELEGATE & (own_grant.perms if own_grant is not None else 0),
+        perms=max(delegable, key=int.bit_count, default=0),
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=exp_ms,
         caveats=((CAVEAT_SESSION, session_key),),

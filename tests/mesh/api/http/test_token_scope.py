@@ -11,6 +11,7 @@ import pytest
 from mesh.core.errors import Conflict, Denied
 from mesh.operations.specs import OPERATIONS
 from tests.mesh.api.http.sites import Site, open_site
+from tests.mesh.features.members import mesh_of
 
 pytestmark = pytest.mark.full
 
@@ -227,3 +228,15 @@ async def test_token_cannot_make_the_node_run_git(
         await at.do("claim", node=own)
         await at.do("done", node=own, folder=private)
         assert set(folders) == {private}, "the home's owner may name a folder"
+
+
+async def test_a_token_is_confined_under_the_grant_that_may_delegate(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        shop, wiki = [await mesh.anna.new(it, kind="project") for it in ("Shop", "Wiki")]
+        ben = await mesh.join("ben", role="validator")
+        await mesh.anna.do("grant", who="ben", on=shop, role="member")
+        await mesh.agree(mesh.anna, ben)
+        agent = await ben.with_token(under=shop)
+        await agent.new("Order", under=shop)
+        with pytest.raises(Denied):
+            await ben.do("token_create", under=wiki)
