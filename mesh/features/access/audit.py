@@ -34,6 +34,7 @@ from mesh.replica.write.grants import revoked_by
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.items.view import Views
 from mesh.worknode.lookup.names import WorknodeRef, short_id, title_of
+from mesh.worknode.resumption.pruned import pruned_before_encryption_ms
 from mesh.worknode.syntax.text import id_text, iso
 
 #: An entry id or a prefix of one. Node ids look the same and take precedence.
@@ -170,6 +171,8 @@ class AuditPruning(TypedDict):
     at: str
     by: str
     node_id: str
+    #: Present if it has only encrypted the log: when work was last pruned, if ever.
+    pruned_at: NotRequired[str | None]
 
 
 class AuditResult(TypedDict):
@@ -214,6 +217,8 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
             "by": context.labels()(order.keeper) or order.keeper.hex()[:8],
             "node_id": order.keeper.hex(),
         }
+        if (pruned_ms := pruned_before_encryption_ms(context.node.replica.store)) is not None:
+            result["pruning"]["pruned_at"] = iso(pruned_ms) if pruned_ms else None
     if target:
         await write_export(context, target, rows, {"what": kind, "name": name})
         result["file"] = str(target)

@@ -79,4 +79,5 @@ async def prune_nothing(node: Node, is_needed: Callable[[], bool]) -> None:
             if node.replica.entry_store.keychain.is_on:
                 # A redaction may be unable to find its text in a body that is encrypted later.
                 choice = evolve(choice, secrets=tuple(secrets_of(node.replica)))
-            await node.pruner.issue(await node.pruner.work(composed_with_notes(node, choice)))
+            composing = composed_with_notes(node, choice, only_encrypts=True)
+            await node.pruner.issue(await node.pruner.work(composing))

@@ -37,6 +37,7 @@ from mesh.worknode.lookup import reading
 from mesh.worknode.lookup.names import ancestors_of, is_archived, title_of
 from mesh.worknode.lookup.reading import register
 from mesh.worknode.outputs.files import FileRecord, file_record
+from mesh.worknode.resumption.pruned import PRUNED_AT_NOTE, pruned_before_encryption_ms
 from mesh.worknode.state.task_state import COMPLETED
 from mesh.worknode.swarms.tenants import is_removed_tenant, tenant_id
 from mesh.worknode.syntax.redaction import secrets_of
@@ -87,7 +88,9 @@ def plan(
     return Plan(selection, (yield from composed_with_notes(node, choice)))
 
 
-def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
+def composed_with_notes(
+    node: Node, choice: Choice, *, only_encrypts: bool = False
+) -> Generator[None, None, Composed]:
     from mesh.features.imports.identity import spent_imports  # noqa: PLC0415 - few nodes prune
 
     notes = yield from pruned_spending.spending_notes(
@@ -99,8 +102,17 @@ def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Com
     choice = evolve(choice, notes=notes, keys=keys, sighted=node.astray.entries())
     if node.replica.entry_store.keychain.is_on:
         parts = {name: _NOTE_PARTS[name](note) for name, note in notes.items()}
+        pruned_at = b"%d" % last_pruned_ms(node) if only_encrypts else b""
+        parts[PRUNED_AT_NOTE] = [(node.replica.store.root, pruned_at)]
         choice = evolve(choice, note_parts=parts)
     return (yield from compose(node.replica.entry_store, choice))
+
+
+def last_pruned_ms(node: Node) -> int:
+    """Return the time of the last pruning that did more than encrypt; 0 if there was none."""
+    if (at_ms := pruned_before_encryption_ms(node.replica.store)) is not None:
+        return at_ms
+    return node.prunings.own.at_ms if node.prunings.own else 0
 
 
 def _objection(

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from mesh.features.agents.principals import member_refs
 from mesh.features.pruning.service import LastFailure
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.pruning.safeguards import TWIN_REMEDY, PruningRefused
+from mesh.replica.state.pruned_notes import is_converted
 from mesh.worknode.syntax.text import iso
 from mesh.worknode.system.node_profile import MemberRef
-lazy from mesh.features.pruning import erasures, held_back, keeper, keeper_file, members
+lazy from mesh.features.pruning import erasures, held_back, keeper, keeper_file, members, plan
 
 #: Fewer failures in a row are usually a peer that has gone away. A guess.
 FAILURES_MIN: Final = 3
@@ -35,10 +36,12 @@ class PruningStatus(TypedDict):
     erasures: int
     holders: list[MemberRef]
     problems: list[PruningProblem]
+    #: Present once the mesh is encrypted. That counts as a generation, but sets no `at`.
+    encrypted: NotRequired[bool]
 
 
 def pruning_status(context: Context) -> PruningStatus | None:
-    """Return None if no person has asked for a pruning."""
+    """Return None if no person has asked for a pruning, and the mesh is not encrypted."""
     node = context.node
     own = node.prunings.own
     daily_s = keeper_file.load(node).daily_s
@@ -46,14 +49,18 @@ def pruning_status(context: Context) -> PruningStatus | None:
     waiting = erasures.waiting(node)
     if own is None and daily_s is None and not found and not waiting:
         return None
-    return {
+    pruned_ms = plan.last_pruned_ms(node)
+    status: PruningStatus = {
         "generation": own.generation if own else 0,
-        "at": iso(own.at_ms) if own else None,
+        "at": iso(pruned_ms) if pruned_ms else None,
         "daily_s": daily_s,
         "erasures": len(waiting),
         "holders": member_refs(context, members.holders(node)),
         "problems": found,
     }
+    if is_converted(node.replica.store):
+        status["encrypted"] = True
+    return status
 
 
 def problems(node: Node) -> Iterator[PruningProblem]:
@@ -88,7 +95,8 @@ def warn_of_pruning(context: Context) -> None:
             f"--older-than {noted.daily_s}s --daily"
         )
     if holders := members.holders(node):
+        lag = "still hold pruned data" if plan.last_pruned_ms(node) else "have not encrypted yet"
         context.warn(
-            f"these members still hold pruned data: {members.names(node, holders)}; let them "
-            "sync, or run `mesh health` there"
+            f"these members {lag}: {members.names(node, holders)}; let them sync, or run "
+            "`mesh health` there"
         )

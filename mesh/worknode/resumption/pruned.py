@@ -36,6 +36,9 @@ from mesh.worknode.syntax.text import (
 PRUNED_RUNS: Final[CellKey] = (NS_WORK, "_pruned_runs", LOG)
 #: On a stub: the digest of the late writes that a person has seen.
 _REVIEWED: Final = (NS_WORK, "_reviewed_late")
+#: The note of a pruning that only encrypts: the time of the last one that a person has ordered, as
+#: decimal ms, or 0. Any other pruning leaves it empty.
+PRUNED_AT_NOTE: Final = "pruned_at"
 
 
 def is_stub(store: Store, item: WorknodeId) -> bool:
@@ -80,6 +83,12 @@ def require_unpruned(store: Store, item: WorknodeId) -> None:
         return
     if item not in store.origins or is_stub(store, item):
         raise pruned_error(store, item)
+
+
+def pruned_before_encryption_ms(store: Store) -> int | None:
+    """If the latest pruning has only encrypted, return when work was last pruned; 0 for never."""
+    note = b"".join(store.notes.get(PRUNED_AT_NOTE, ()))
+    return int(note) if note.isdigit() else None
 
 
 def not_found(store: Store, message: str, hint: str) -> NotFound:
