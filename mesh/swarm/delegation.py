@@ -74,10 +74,16 @@ class HelperRevocation:
         return Revoke(number, (self.grant,), None, _WITHDRAWN)
 
 
+def _is_plain(authority: Authority) -> bool:
+    """Whether a grant has no caveat on writing."""
+    return authority.denied is None and {*authority.caveats} <= {READS_SCOPES}
+
+
 def is_helper_grant(authority: Authority) -> bool:
     """Whether a grant looks like a helper's: few permissions, temporary, not delegable."""
     return (
-        not authority.perms & ~HELPER_PERMS
+        _is_plain(authority)
+        and not authority.perms & ~HELPER_PERMS
         and authority.max_depth <= authority.rank
         and authority.exp_ms < NEVER_MS
     )
@@ -97,9 +103,8 @@ class Permissions:
         if ledger.is_current_root(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
         for leaf, authority in ledger.grants_to(member):
-            is_plain = authority.denied is None and {*authority.caveats} <= {READS_SCOPES}
             if (
-                is_plain
+                _is_plain(authority)
                 and authority.akind == MEMBER
                 and authority.nbf_ms <= self.wall_ms < authority.exp_ms
                 and not ledger.cuts_of(leaf)

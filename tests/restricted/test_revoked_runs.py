@@ -1,4 +1,4 @@
-"""Under a majority, a revoked machine's run has stopped before another machine repeats it."""
+"""What becomes of a machine's runs when its rights end."""
 
 from contextlib import suppress
 
@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 import mesh
-from tests.restricted.site import PUBLIC
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
 
 @pytest.mark.full
@@ -42,3 +42,21 @@ def test_a_revoked_machines_task_starts_again_only_after_its_run_has_stopped(sit
 
     site.until(lambda: "office starts" in seen)
     assert seen == ["rent starts", "rent stops", "office starts"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("role", ["worker", "runner"])
+def test_no_run_begins_in_the_last_seconds_of_a_grant(role):
+    started = []
+
+    async def handle(task):
+        started.append(task.title)
+        await anyio.sleep(600)
+
+    with open_site(role) as site:
+        site.office.create("Page", under=INTERNAL)
+        site.office.ask("grant", who="rent", on=INTERNAL, role=role, ttl="20s")
+        site.cluster.start("rent", lambda m: m.serve(handle, under="/Wiki"))
+        site.sleep(40)
+
+    assert started == ["Page"]

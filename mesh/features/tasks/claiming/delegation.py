@@ -122,9 +122,10 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     """
     permissions = permissions_of(node)
     soon_ms = permissions.wall_ms + _LAST_MS
-    own = permissions.of(node.node_key)
+    own = node.replica.writer.session_grants.candidates(b"", node.now())
     if not any(is_helper_grant(grant) or grant.exp_ms <= soon_ms for grant in own):
         return lambda _: True
+    origins = node.replica.store.authorization_origins()
 
     def lasts(task: WorknodeId) -> bool:
         limit_s = read_fields(node.replica, task).register(NS_PLAIN, "max_duration")
@@ -135,7 +136,8 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
             grant.exp_ms > end_ms and permissions.opt_in(grant.scopes[0])
             if is_helper_grant(grant)
             else grant.exp_ms > soon_ms
-            for grant in permissions.on(node.node_key, task, CLAIM)
+            for grant in own
+            if grant.perms & CLAIM and origins.is_within(task, grant.scopes)
         )
 
     return lasts
