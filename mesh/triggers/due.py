@@ -79,7 +79,7 @@ def lacking_effects(
     earlier = _delaying_task(backlog, trigger, cause, now_ms)
     if earlier is None:
         return lacking, None
-    task = task_id_of(trigger, cause)
+    task = task_id_of(store, trigger, cause)
     return [effect for effect in lacking if effect.node != task], earlier
 
 
@@ -103,6 +103,7 @@ def hold_of(backlog: Backlog, trigger: Trigger, now_ms: int) -> Hold | None:
 def _delaying_task(
     backlog: Backlog, trigger: Trigger, cause: Cause, now_ms: int
 ) -> WorknodeId | None:
-    if not forbids_overlap(trigger) or was_created(backlog.store, task_id_of(trigger, cause)):
+    store = backlog.store
+    if not forbids_overlap(trigger) or was_created(store, task_id_of(store, trigger, cause)):
         return None
     return backlog.triggers.turn(trigger.node, now_ms)

@@ -3,7 +3,11 @@
 import pytest
 
 import mesh
+from capability.ops import NS_PLAIN
+from mesh.core.writes import AddToSet
 from mesh.testing import Cluster
+from mesh.triggers.effects import PROJECTS
+from mesh.worknode.syntax.text import id_bytes, node_value
 from tests.restricted.site import INTERNAL, PUBLIC
 
 pytestmark = pytest.mark.full
@@ -104,3 +108,20 @@ def test_a_concurrent_move_raises_an_alert_and_the_member_leaves_the_task_alone(
     m.move(task, under=INTERNAL)
     site.cluster.converge()
     assert (site.alerts(), [it["id"] for it in site.rent.ask("ready")]) == ([], [task.id])
+
+
+def test_a_schedule_above_the_subtree_creates_its_tasks_where_the_member_reads_them(site):
+    done = []
+    trigger = site.office.ask("trigger_add", type="cron", when="* * * * *", create="Page")
+    project = node_value(id_bytes(site.office.show(PUBLIC).id))
+
+    async def serve_project(node):
+        await node.submit([AddToSet(id_bytes(trigger["id"]), NS_PLAIN, PROJECTS, project)])
+
+    site.cluster._thread("office").call(serve_project)
+    site.cluster.start("rent", lambda m: m.serve(lambda task: done.append(task.id), under=PUBLIC))
+    site.until(lambda: len(done) == 2, seconds=200)
+    site.cluster.converge()
+
+    assert sorted(it.id for it in site.office.list(kind="task")) == sorted(done)
+    assert site.alerts() == []

@@ -75,7 +75,8 @@ def _due_tasks_of(node: Node, trigger: Trigger) -> Iterator[Effect]:
     now_ms = node.now().wall_ms
     for cause in due_causes(trigger, now_ms):
         lacking, _ = lacking_effects(node.replica, node.tasks, trigger, cause, now_ms)
-        yield from (effect for effect in lacking if effect.node == task_id_of(trigger, cause))
+        task = task_id_of(node.replica.store, trigger, cause)
+        yield from (effect for effect in lacking if effect.node == task)
 
 
 def _may_select(context: Context, task_filter: TaskFilter, task: Effect) -> bool:

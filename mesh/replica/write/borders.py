@@ -97,9 +97,7 @@ def check_moves(
     for path, reader in borders(entry_store, wall_ms).items() if moves else ():
         for move in moves:
             crossing = crossing_of(origins, path, item=move.node, parent=move.parent)
-            # A trigger creates its task beside itself, and moves it into the project. That leaks
-            # nothing, and must not stop the schedule.
-            if crossing is None or (crossing is Crossing.IN and not store.exists(move.node)):
+            if crossing is None:
                 continue
             raise Precondition(
                 f"the item cannot be moved there, because {reader} {crossing.value}",
