@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from capability.ids import NodeKey, WorknodeId
-from mesh.core.errors import MeshError
+from mesh.core.errors import MeshError, NotFound
 from mesh.features.files import attach
 from mesh.node.output_server import OutputServer, RunKey, parse_poll, poll_subject, read_subject
 from mesh.storage.blobs import BlobStore
@@ -75,6 +75,8 @@ def test_a_record_with_the_hash_of_another_projects_file_gets_no_content(site, m
 
     with pytest.raises(MeshError):
         site.rent.file_read(file["id"])
+    with pytest.raises(NotFound, match="its author has not had"):
+        site.office.file_read(file["id"])
 
     assert file["sha256"] == secret["sha256"]
     assert not stores(site, "rent", secret)

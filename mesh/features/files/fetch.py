@@ -14,10 +14,11 @@ from mesh.core.inputs import FetchFile
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import holders
-from mesh.node.file_subjects import file_subject
+from mesh.node.file_jobs import is_proven
+from mesh.node.file_subjects import Unproven, file_subject
 from mesh.operations.context import Context
 from mesh.worknode.lookup.reading import register
-from mesh.worknode.outputs.files import ERASED_BODY, FileRecord, file_record
+from mesh.worknode.outputs.files import ERASED_BODY, FileRecord, file_record, proof_to_check
 from mesh.worknode.outputs.result_logs import log_from_result
 from mesh.worknode.syntax.text import id_text
 
@@ -37,10 +38,23 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
         wait_s: How long to keep retrying while no peer with a copy is reachable.
 
     Raises:
-        NotFound: The file was deleted or has expired.
+        NotFound: The file was deleted or has expired, or a restricted member has only its hash.
         Unavailable: No peer with a copy is reachable; the message names those peers.
         Precondition: The disk or the file quota has no room for the file.
     """
+    await _obtain(context, record, wait_s)
+    # Otherwise the member could have a handler on this node read it any file, and echo that.
+    if (proof := proof_to_check(context.node.replica.store, record.id)) is not None:
+        storage = FileStorage.of(context.node)
+        if not await storage.run(is_proven, Unproven(storage.blobs.path(record.digest), proof)):
+            raise NotFound(
+                f"the record of {record.name!r:.200} names content that its author has not had",
+                hint="a modified node has written it; to see which: mesh history "
+                + id_text(record.id),
+            )
+
+
+async def _obtain(context: Context, record: FileRecord, wait_s: float) -> None:
     node = context.node
     storage = FileStorage.of(context.node)
     record = _still_live(context, record)
