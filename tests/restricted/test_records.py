@@ -8,6 +8,7 @@ import mesh
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core.writes import AddToSet
 from mesh.features.events.membranes import _emitted
+from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.worknode.resumption.task_messages import READ_MARKS, is_read_for, read_mark, task_messages
 from mesh.worknode.syntax.text import id_bytes, id_text, node_value
 from mesh.worknode.system.folders import EVENTS, items_in
@@ -85,26 +86,43 @@ def test_in_a_split_it_has_a_share_of_its_budget(site):
     assert sorted(paid) == ["office"] * 4 + ["rent"] * 4
 
 
-def test_it_reads_each_message_once_and_the_sender_sees_that(site, caplog):
+def test_it_reads_each_message_once_and_the_sender_sees_that(site):
     task = site.office.create("Page", under=PUBLIC)
-    site.cluster.converge()
+    site.grant(site.office.create("Second", kind="project").id)
     site.rent.ask("claim", node=task.id)
     site.cluster.converge()
-    for address in (task.id, "rent", "ada"):
+    for address in (task.id, "rent", "ada", "all"):
         site.office.ask("tell", to=address, text=f"to {address}")
-    site.office.ask("tell", to="all", text="to all")
-    assert "does not reach rent" in caplog.text
     site.cluster.converge()
 
-    assert len(texts(site.rent)) == 3
+    assert len(texts(site.rent)) == 4
     assert texts(site.rent) == []
     site.cluster.converge()
-    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [
-        [],
-        *[["ada at rent"]] * 3,
-    ]
-    stored = {it["title"]: it["path"] for it in site.office.list(kind="message")}
-    assert [title for title, path in stored.items() if PUBLIC not in path] == ["to all"]
+    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [["ada at rent"]] * 4
+    with site.cluster.connect("office", session="bob") as bob:
+        assert texts(bob) == ["to all"]
+
+
+def test_a_correction_of_a_task_above_its_subtree_reaches_it_and_no_other_member(site):
+    goal = site.office.create("Goal").id
+    part = site.office.create("Part", under=goal).id
+    page = site.office.create("Page", under=part).id
+    site.grant(part)
+    site.cluster.invite("other", under=INTERNAL, role="worker")
+    site.rent.ask("claim", node=page)
+    site.office.ask("tell", to=goal, text="Use blue")
+    site.cluster.converge()
+
+    async def corrections(node):
+        return [(it.key, it.is_read) for it in corrections_of(node.replica, id_bytes(page))]
+
+    assert texts(site.rent) == ["Use blue"]
+    site.cluster.converge()
+    [(key, is_read)] = site.cluster._thread("office").call(corrections)
+    assert is_read
+    assert site.cluster._thread("rent").call(corrections) == [(key, True)]
+    with site.cluster.connect("other") as other:
+        assert other.list(kind="message") == []
 
 
 def test_it_answers_anyone_but_instructs_only_its_own_tasks(site):

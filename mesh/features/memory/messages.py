@@ -9,16 +9,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from functools import partial
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
+from capability.permissions import CREATE, WRITE
 from crdt.cells import REGISTER, SET, RegisterCell
 from mesh.core.errors import Conflict, Denied, NotFound
 from mesh.core.writes import AddToSet, Create, RemoveFromSet, SetRegister, Write
 from mesh.engine.hello import is_member
 from mesh.features.agents.assignment import names_of
-from mesh.features.agents.authority import is_person
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import Caller, is_unresponsive
 from mesh.features.agents.record_scopes import scope_for
 from mesh.features.agents.registry import agent_of, agent_writes
@@ -45,11 +47,12 @@ from mesh.worknode.resumption.task_messages import (
     read_marks,
     readers_of,
     task_messages,
+    with_copies,
 )
 from mesh.worknode.state.store import STATUS
 from mesh.worknode.syntax.fuzzy_match import searchable
 from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
-from mesh.worknode.system.folders import folder_named, folder_writes
+from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
 from mesh.worknode.system.node_profile import agent_records, machine_of, own_scope, profile_id
 
 #: Only this many of the newest messages are checked for being unread.
@@ -100,39 +103,60 @@ async def send(
     caller = Caller.of(context)
     sender = id_text(agent_of(replica, caller.author, caller.session))
     scope = _scope_for(context, address)
-    folder_id = folder_named(replica.store, FOLDER, scope)
     nonce = os.urandom(NONCE_BYTES)
-    message = worknode_id(folder_id, CLASS_OWN, own_key(replica.author, nonce))
-    writes: list[Write] = [
-        *folder_writes(replica.store, FOLDER, scope),
-        Create(folder_id, "message", nonce=nonce),
-        SetRegister(message, NS_PLAIN, "title", title_from(text)),
-        SetRegister(message, NS_PLAIN, "body", text),
-        SetRegister(message, NS_PLAIN, SENDER, caller_name(context)),
-        SetRegister(message, NS_PLAIN, _REPLY_TO, sender),
-        SetRegister(message, NS_PLAIN, _RECIPIENT_NAME, display_name),
-        AddToSet(message, NS_PLAIN, RECIPIENTS, address),
-    ]
-    if correction is not None:
-        writes.append(SetRegister(message, NS_PLAIN, CORRECTION, from_json(correction)))
+    fields = {
+        "title": title_from(text),
+        "body": text,
+        SENDER: caller_name(context),
+        _REPLY_TO: sender,
+        _RECIPIENT_NAME: display_name,
+        **({} if correction is None else {CORRECTION: from_json(correction)}),
+    }
+    descends = isinstance(correction, dict) and correction.get("descends") is True
+    scopes = [scope, *_subtrees_for_copies(context, address, scope, descends=descends)]
+    writes: list[Write] = []
+    messages = []
+    for place in scopes:
+        folder = folder_named(replica.store, FOLDER, place)
+        messages.append(message := worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce)))
+        writes += (
+            *folder_writes(replica.store, FOLDER, place),
+            Create(folder, "message", nonce=nonce),
+        )
+        writes += (SetRegister(message, NS_PLAIN, name, it) for name, it in fields.items())
+        writes.append(AddToSet(message, NS_PLAIN, RECIPIENTS, address))
     await context.submit(writes)
-    if names := _unable_to_read(context, address, scope):
+    if names := _unable_to_read(context, address, scopes):
         context.warn(f"the message does not reach {', '.join(names)}, which may not read it")
-    return message_view(context, message)
+    return message_view(context, messages[0])
 
 
-def _unable_to_read(context: Context, address: str, scope: WorknodeId) -> list[str]:
-    """Name the restricted members that a message in the subtree *scope* is also meant for."""
+def _subtrees_for_copies(
+    context: Context, address: str, scope: WorknodeId, *, descends: bool
+) -> list[WorknodeId]:
+    """Return the restricted subtrees within *scope* whose members a message is also meant for."""
     replica = context.node.replica
     store = replica.store
+    item = scope if address == EVERYBODY else id_bytes(address)
+    if not (store.scopes.restricted and (descends or address == EVERYBODY)):
+        return []
+    readers = replica.entry_store.readers.all(context.node.now().wall_ms)
+    subtrees = {it for own in readers.values() for it in own if item in store.ancestors(it)}
+    may_write = permission_filter(context, CREATE | WRITE)
+    return sorted(it for it in subtrees if is_created_in(store, it, scope) and may_write(it))
+
+
+def _unable_to_read(context: Context, address: str, scopes: list[WorknodeId]) -> list[str]:
+    """Name the restricted members that a message is meant for, and that read none of *scopes*."""
+    replica = context.node.replica
     wall_ms = context.node.now().wall_ms
-    item = store.root if address == EVERYBODY else id_bytes(address)
-    names = []
-    for member, subtrees in store.scopes.restricted.items():
-        is_meant = address == member.hex() or any(item in store.ancestors(it) for it in subtrees)
-        is_present = is_meant and replica.entry_store.readers.of(member, wall_ms)
-        if is_present and not may_read(replica, member, scope, wall_ms):
-            names.append(context.labels()(member) or member.hex()[:8])
+    names = [
+        context.labels()(member) or member.hex()[:8]
+        for member in replica.store.scopes.restricted
+        if address in {EVERYBODY, member.hex()}
+        and replica.entry_store.readers.of(member, wall_ms)
+        and not any(may_read(replica, member, scope, wall_ms) for scope in scopes)
+    ]
     return sorted(names)[:_NAMESAKES_MAX]
 
 
@@ -247,12 +271,9 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     own_name = caller_name(context)
     if args["sent"]:
         memory = await memory_index(context.node)
-        recent = memory.latest(["message"], RECENT_MAX, context.can_see)
-        return [
-            view
-            for view in (message_view(context, message) for message in recent)
-            if view["from"] == own_name
-        ]
+        recent = memory.latest(["message"], RECENT_MAX, partial(_is_listed, context))
+        listed = (message_view(context, message) for message in recent)
+        return [view for view in listed if view["from"] == own_name]
     messages = await unread(context, with_questions=True)
     if args["node"]:
         wanted = resolve(context.node.replica, args["node"])
@@ -262,6 +283,12 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     if messages and not args["keep"]:
         await _mark_as_read(context, messages, own_name)
     return views
+
+
+def _is_listed(context: Context, message: WorknodeId) -> bool:
+    """Whether the caller may see a message, and none that it is a copy of."""
+    copies = with_copies(context.node.replica.store, message)
+    return message == next(filter(context.can_see, copies), None)
 
 
 async def _mark_as_read(context: Context, messages: list[WorknodeId], reader: str) -> None:
@@ -296,7 +323,11 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     with_questions = with_questions or is_person(context, surely=True)
     own_name = caller_name(context)
     messages = []
-    for message in memory.latest(["message"], RECENT_MAX, context.can_see):
+    for message in memory.latest(
+        ["message"],
+        RECENT_MAX,
+        lambda it: context.can_see(it) if it in inherited else _is_listed(context, it),
+    ):
         reader = read_fields(replica, message)
         recipients = set(map(str, reader.members(NS_PLAIN, RECIPIENTS, SET)))
         is_mine = message in inherited or not addresses.isdisjoint(recipients)
@@ -316,7 +347,7 @@ async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
     replica = context.node.replica
     recent = (
         message
-        for message in memory.latest(["message"], RECENT_MAX, context.can_see)
+        for message in memory.latest(["message"], RECENT_MAX, partial(_is_listed, context))
         if id_text(task) in read_fields(replica, message).members(NS_PLAIN, RECIPIENTS, SET)
     )
     return sorted({*recent, *task_messages(replica.store, task)})
@@ -331,7 +362,7 @@ def inherited_messages(replica: Replica, task: WorknodeId) -> Iterator[WorknodeI
     """
     store = replica.store
     for above in ancestors_of(store, task):
-        for message in task_messages(store, above):
+        for message in task_messages(store, above, heir=task):
             mark = to_json(read_fields(replica, message).register(NS_PLAIN, CORRECTION))
             if isinstance(mark, dict) and mark.get("descends") and not checked_task(store, task):
                 yield message
@@ -341,6 +372,8 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
     """Describe a message with the names of its sender, recipient and readers."""
     view = context.view(message)
     fields = view["fields"]
+    store = context.node.replica.store
+    readers = (readers_of(store, it, lambda _: True) for it in with_copies(store, message))
     return {
         "id": view["id"],
         "short": view["short"],
@@ -349,7 +382,7 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
         "to": [_name(context, message, address) for address in fields.get(RECIPIENTS) or ()],
         "text": fields.get("body") or view["title"],
         "at": view["created"]["at"],
-        "read_by": readers_of(context.node.replica.store, message, lambda _: True),
+        "read_by": sorted(set().union(*readers)),
     }
 
 

@@ -2,6 +2,9 @@
 The messages of `mesh tell` by the task that they address, which has no link to them.
 
 A reader that may not write a message marks it as read in its node's profile.
+
+A message to everyone, or to a task above a restricted member's subtree, has a copy in that subtree.
+A message and its copies have the same origin key.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import NodeKey, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF
 from crdt.cells import SET, CellKey, DotCell
 from mesh.worknode.state.store import Store, Told
@@ -26,15 +29,33 @@ READ_BY: Final = "read_by"
 READ_MARKS: Final = "_read"
 
 
-def task_messages(store: Store, task: WorknodeId) -> list[WorknodeId]:
+def task_messages(
+    store: Store, task: WorknodeId, heir: WorknodeId | None = None
+) -> list[WorknodeId]:
     """
     Return the messages to a task that are not archived, in no particular order.
+
+    With *heir*, a task below it, a copy in the heir's subtree stands in for an unreadable message.
 
     Cost: O(messages and agents) once, and then O(items changed since the last call).
     """
     if not has_messages(store):
         return []
-    return [it for it in _told(store).by_recipient.get(task, ()) if _may_address(store, it, task)]
+    addressed = _told(store).by_recipient.get(task, ())
+    found = [it for it in addressed if _may_address(store, it, heir or task)]
+    if not store.scopes.restricted:
+        return found
+    return [it for it in found if it == next(filter(found.__contains__, with_copies(store, it)))]
+
+
+def with_copies(store: Store, message: WorknodeId) -> list[WorknodeId]:
+    """Return a message and its copies, or the copies that this node has, the outermost first."""
+    origin = store.origins[message]
+    if not store.scopes.restricted or scope_of_folder(store, origin.parent, FOLDER) is None:
+        return [message]
+    folders = sorted(folders_named(store, FOLDER), key=lambda it: len(store.ancestors(it)))
+    found = (worknode_id(folder, origin.key_class, origin.key) for folder in folders)
+    return [it for it in found if store.exists(it)] or [message]
 
 
 def has_messages(store: Store) -> bool:
@@ -80,7 +101,8 @@ def is_read_for(store: Store, message: WorknodeId, task: WorknodeId) -> bool:
     def works_there(machine: NodeKey) -> bool:
         return any(is_created_in(store, task, it) for it in store.scopes.by_holder.get(machine, ()))
 
-    return bool(readers_of(store, message, works_there))
+    copies = (it for it in with_copies(store, message) if _may_address(store, it, task))
+    return any(readers_of(store, it, works_there) for it in {message, *copies})
 
 
 def _told(store: Store) -> Told:
