@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterator
+from datetime import datetime, timedelta
 from typing import Any
 
 from attrs import asdict
@@ -46,6 +47,7 @@ _MORE_CALLS = (
     Call("logs", {"name": TARGET}),
     Call("sql", {"query": "SELECT title, status FROM tasks"}),
 )
+[_LOG_ROWS] = [it.default for it in OPERATIONS["log"].arguments if it.name == "limit"]
 _LAST = "The last event"
 
 
@@ -60,6 +62,7 @@ def read_all(feature: Feature) -> Answers:
         for export in found["export"].values():
             # It is one text, with each task's id and times.
             export.pop("text", None)
+        found["log"] = {call: _without_cut_moment(rows) for call, rows in found["log"].items()}
         found["metrics"]["all"] = _metrics(twin)
         found["verdict"]["all"] = asdict(twin.cluster.verdict())
         found["paid"]["all"] = twin.paid.copy()
@@ -112,6 +115,14 @@ def _calls() -> Iterator[Call]:
             if not (call.args.get("claim") or call.args.get("follow")):
                 yield Call(name, call.args | values)
     yield from _MORE_CALLS
+
+
+def _without_cut_moment(rows: Any) -> Any:
+    """Tasks that act at one moment do so in any order, so a full page of the log ends by chance."""
+    if len(rows) < _LOG_ROWS:
+        return rows
+    cut = datetime.fromisoformat(rows[-1]["at"]) + timedelta(seconds=1)
+    return [row for row in rows if datetime.fromisoformat(row["at"]) > cut]
 
 
 def _metrics(twin: Twin) -> dict[str, str]:
