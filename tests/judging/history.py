@@ -51,6 +51,8 @@ class Fault:
     hosts: frozenset[str] = field(converter=frozenset)
     pairs: tuple[frozenset[str], ...] = ()
     clock_offset_s: float = 0
+    #: Of the kind `revoke`: a grant has only run out.
+    is_expiry: bool = False
 
 
 class History:
@@ -207,6 +209,7 @@ class History:
                 hosts=line["hosts"],
                 pairs=tuple(map(frozenset, line["pairs"])),
                 clock_offset_s=offset_s,
+                is_expiry=line.get("is_expiry", False),
             )
             faults.append(fault)
         return faults

@@ -106,10 +106,21 @@ def _help(world: World, task: Any, redrives: Counter[str]) -> None:
         code = (shown["wait"] or {}).get("code")
         if code == "whole_budget":
             world.act("resume", FOUNDER, key, task["id"])
+        elif code == "blocked" and _has_lost_its_grant(world, key):
+            world.note("by_hand", action="reopen an exclusive task", key=key)
+            with world.people[FOUNDER].trying("reopen", key, has_failed=False, resumes=False):
+                world.founder.reopen(task["id"])
         elif code == "tickets_lost":
             world.founder.ask("resume", node=SWARM, once=True)
         elif code == "receiving" and not shown.get("unread_count"):
             world.act("send", FOUNDER, key, task["id"])
+
+
+def _has_lost_its_grant(world: World, key: str) -> bool:
+    """Whether the last holder of an exclusive task has had its rights ended."""
+    history = History(read_ledger(world.ledger.folder))
+    revoked = {host for it in history.faults if it.kind == "revoke" for host in it.hosts}
+    return history.is_exclusive(key) and history.runs[key][-1].host in revoked
 
 
 def _open_tasks(world: World) -> list[Any]:

@@ -52,14 +52,15 @@ def results(history: History) -> Findings:
 
 
 def why_lost(history: History, ack: Line) -> Allowance | None:
-    """A restore loses the writes that no peer had."""
+    """A restore loses the writes that no peer had, and a revocation those that it has not seen."""
     faults = history.faults_of([ack["host"]], ack["t"], ack["t"])
-    for restore in history.faults:
-        if restore.kind == "restore" and ack["host"] in restore.hosts:
-            was_disturbed = any(fault != restore for fault in faults)
-            unsent_s = 120 if was_disturbed else 3
-            if restore.start - unsent_s <= ack["t"] <= restore.start:
+    for loss in history.faults:
+        if ack["host"] in loss.hosts and not loss.is_expiry:
+            unsent_s = 120 if any(fault != loss for fault in faults) else 3
+            if loss.kind == "restore" and loss.start - unsent_s <= ack["t"] <= loss.start:
                 return Allowance.ONE_DISK
+            if loss.kind == "revoke" and loss.start - unsent_s <= ack["t"]:
+                return Allowance.REVOCATION
     return None
 
 

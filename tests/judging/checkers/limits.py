@@ -63,10 +63,11 @@ def spending(history: History) -> Findings:
     for used in history["used"]:
         calls = round(used["usd"] / CALL_USD)
         if not len(history["counted"]) <= calls <= len(history["spent"]):
-            kept = [call for call in history["counted"] if not why_lost(history, call)]
+            lost = [why for call in history["counted"] if (why := why_lost(history, call))]
+            is_explained = len(history["counted"]) - len(lost) <= calls <= len(history["spent"])
             yield Finding(
                 f"the budget counts {calls} of {len(history['spent'])} calls",
-                Allowance.ONE_DISK if len(kept) <= calls <= len(history["spent"]) else None,
+                lost[0] if is_explained else None,
             )
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from attrs import frozen
 
 from tests.judging.allowances import Allowance
+from tests.judging.checkers.data import why_lost
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import ALL, SKEW_S_MAX, Fault, History, Run, kinds
 from tests.judging.ledger import Line
@@ -215,15 +216,20 @@ def shares(history: History) -> Findings:
     """With `when_apart=share`, no two hosts finish the same step."""
     for setting in history["shares"]:
         hosts = defaultdict(set)
+        valid = defaultdict(set)
         for step in history["performed"]:
             hosts[step["key"], step["step"]].add(step["host"])
+            if why_lost(history, step) is not Allowance.REVOCATION:
+                valid[step["key"], step["step"]].add(step["host"])
         for (key, step), performers in hosts.items():
             if len(performers) == 1 or history.has_begun_afresh(key):
                 continue
             if not any(was_stopped(history, run) for run in history.runs[key]):
                 yield Finding(
                     f"{key}: {sorted(performers)} have each finished {step!r}",
-                    _why_shared_twice(history, key, is_by_region=setting["by_region"]),
+                    Allowance.REVOCATION
+                    if len(valid[key, step]) <= 1
+                    else _why_shared_twice(history, key, is_by_region=setting["by_region"]),
                 )
 
 
@@ -269,6 +275,8 @@ def verdict(history: History) -> Findings:
                 it["step"] == step and it["t"] > effects[0]["t"]
                 for it in history.of(key, "refused")
             )
+            # So is the call after one that its machine's rights have cut short.
+            is_repeated |= any(it["step"] == step for it in history.of(key, "left"))
             if is_due and not is_reported and not history.has_begun_afresh(key):
                 yield Finding(f"{key}: {step!r} ran {len(effects)} times, and the verdict omits it")
             elif is_reported and not is_repeated and not _is_killed_between_steps(history, key):

@@ -36,7 +36,6 @@ class Restricted(Feature):
         expiry_s = dice.randint(2, 6)
         at = expiry_s + dice.uniform(7, 11)
         scenario["events"] += [
-            event_of(expiry_s + 1, "note_expiry", FOUNDER),
             event_of(at, "grant_again", FOUNDER),
             event_of(at := at + dice.uniform(1.5, 6), "revoke_guest", FOUNDER),
             event_of(at + LINGER_S, "stop_guest", FOUNDER),
@@ -71,6 +70,9 @@ class Restricted(Feature):
         # Only now, so that no other feature makes the guest a voter or a host.
         self.world.invite_guest(GUEST, under=SPARE, role=self.settings["role"], region=GUEST)
         self._grant(ttl=f"{self.settings['expiry_s'] + 5}s")
+        # A node gives its tasks back 3 s before the end. The checkers treat that as a revocation.
+        notice = {"t": self.world.ledger.now() + self.settings["expiry_s"] + 2, "is_expiry": True}
+        self._fault = self.world.note_fault("revoke", hosts=[GUEST], **notice)
         self.world.cluster.sleep(1)
         self._give_task(0)
 
@@ -83,10 +85,6 @@ class Restricted(Feature):
 
     def _give_task(self, number):
         self.world.create({"key": f"G{number}", "program": self.settings["programs"][number]})
-
-    def note_expiry(self, _):
-        # A node gives its tasks back 3 s before the end. The checkers treat that as a revocation.
-        self._fault = self.world.note_fault("revoke", hosts=[GUEST], is_expiry=True)
 
     def grant_again(self, _):
         if self.world.is_awake(FOUNDER) and self._fault is not None:
