@@ -2,12 +2,14 @@
 
 import time
 from collections import Counter
+from functools import partial
 
+import anyio
 import pytest
 
 import mesh
 from tests.restricted.refusals import noting_refusals
-from tests.restricted.site import INTERNAL, PUBLIC
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -61,6 +63,42 @@ def test_it_learns_of_the_workers_that_serve_its_subtree_and_of_no_other(site):
     ]
     store = site.cluster._thread("rent").call(_store_of)
     assert "payroll" not in store
+
+
+@pytest.mark.parametrize("role", ["worker", "runner"])
+def test_with_two_subtrees_it_tells_each_ones_members_only_of_that_one(role):
+    def fail(task):
+        raise RuntimeError(f"no access to {task.title}")
+
+    def workers(session):
+        return sorted(it["under"] for it in session.ask("worker_list"))
+
+    with open_site(role) as site:
+        site.office.ask("grant", who="rent", on=INTERNAL, role=role)
+        site.cluster.invite("public", under=PUBLIC, role="worker")
+        site.cluster.invite("internal", under=INTERNAL, role="worker")
+        for _ in range(4):
+            site.office.create("salaries", under=INTERNAL)
+
+        async def serve(m):
+            async with anyio.create_task_group() as group:
+                group.start_soon(partial(m.serve, print, under=PUBLIC))
+                group.start_soon(
+                    partial(m.serve, fail, under=INTERNAL, skills=["payroll"], patience="1h")
+                )
+
+        site.cluster.start("rent", serve)
+        site.sleep(60)
+
+        public, internal = (site.office.show(it).id for it in (PUBLIC, INTERNAL))
+        assert workers(site.office) == sorted([public, internal])
+        for name, subtree in (("public", public), ("internal", internal)):
+            with site.cluster.connect(name) as m:
+                assert workers(m) == [subtree]
+        assert "salaries" in str(site.rent.ask("worker_list"))
+        store = site.cluster._thread("public").call(_store_of)
+        assert "salaries" not in store
+        assert "payroll" not in store
 
 
 async def _store_of(node):

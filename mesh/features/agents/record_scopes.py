@@ -27,6 +27,8 @@ from mesh.worknode.system.node_profile import (
     FOLDER,
     MOVED,
     NO_SESSION,
+    PARTS,
+    QUOTING,
     own_scope,
     profile_id,
     record_id,
@@ -77,7 +79,7 @@ def _restricted_scopes(store: Store) -> set[WorknodeId]:
 
 
 async def move_profile(node: Node) -> None:
-    """Move this node's profile if it has gained the whole mesh, or lost the profile's subtree."""
+    """Move this node's profile if it has gained a subtree around it, or lost the profile's own."""
     store = node.replica.store
     scopes = store.scopes.by_holder.get(node.node_key, ())
     if len(scopes) < 2:
@@ -86,21 +88,38 @@ async def move_profile(node: Node) -> None:
     present = own_scope(store, node.node_key)
     # Prefer a grant that covers both a task's writes and its agent's, since they share an entry.
     rights = (permission_filter(context, it) for it in (RECORDING | CLAIM | WRITE, RECORDING))
-    usable = [it for may in rights for it in (store.root, present, *scopes) if may(it)]
+    around = [it for it in reversed(store.ancestors(present)) if it in scopes]
+    usable = [it for may in rights for it in (*around, present, *scopes) if may(it)]
     best = next(filter(store.is_in_tree, usable), present)
     if best != present:
         await node.submit(_move_writes(node, best))
 
 
+def record_writes(node: Node, scope: WorknodeId) -> list[Write]:
+    """Return the writes that create this node's record in the subtree *scope*, if it has none."""
+    store = node.replica.store
+    record = record_id(store, scope, node.node_key, NO_SESSION)
+    if store.exists(record):
+        return []
+    return [
+        *folder_writes(store, FOLDER, scope),
+        Create(folder_named(store, FOLDER, scope), "agent", nonce=NO_SESSION),
+        SetRegister(record, NS_PLAIN, "title", node.name),
+    ]
+
+
 def _move_writes(node: Node, scope: WorknodeId) -> list[Write]:
+    """The fields that may quote another subtree stay behind. Their services write them again."""
     store = node.replica.store
     new = record_id(store, scope, node.node_key, NO_SESSION)
-    writes = folder_writes(store, FOLDER, scope)
-    if not store.exists(new):
-        writes.append(Create(folder_named(store, FOLDER, scope), "agent", nonce=NO_SESSION))
+    writes = record_writes(node, scope)
+    left = {MOVED, PARTS, *QUOTING}
+    writes += (
+        SetRegister(new, NS_SELF, it, None) for it in sorted(left) if store.value(new, NS_SELF, it)
+    )
     old = store.worknodes.get(profile_id(store, node.node_key))
     for (ns, name, type_code), cell in sorted(old.cells.items() if old else ()):
-        if ns == NS_SELF and name != MOVED and isinstance(cell, RegisterCell):
+        if ns == NS_SELF and name not in left and isinstance(cell, RegisterCell):
             writes.append(SetRegister(new, ns, name, cell.value))
         elif ns == NS_SELF and type_code == SET and isinstance(cell, DotCell):
             writes += (AddToSet(new, ns, name, member) for _, member in cell.dots.values())

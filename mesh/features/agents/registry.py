@@ -32,11 +32,14 @@ from mesh.worknode.system.node_profile import (
     AGENT_SESSION,
     FOLDER,
     NO_SESSION,
+    QUOTING,
     agent_id,
     agent_records,
+    is_divided,
     own_scope,
     profile_id,
     record_id,
+    with_parts,
 )
 from mesh.worknode.system.profile_copies import with_copies
 
@@ -123,19 +126,28 @@ def profile_writes(replica: Replica, name: str, value: Json, *, node_name: str) 
 
 
 def profile_updates(replica: Replica, values: Mapping[str, Json], *, node_name: str) -> list[Write]:
-    """Like `profile_writes`, for any number of fields."""
+    """
+    Like `profile_writes`, for any number of fields.
+
+    Those that a divided profile has in parts are only noted, for `update_parts` to write.
+    """
+    store = replica.store
+    stored = {name: from_json(it) for name, it in values.items()}
+    if is_divided(store, replica.author):
+        store.undivided |= {name: stored.pop(name) for name in QUOTING.intersection(values)}
     if not values:
         return []
-    profile = profile_id(replica.store, replica.author)
+    profile = profile_id(store, replica.author)
     creation = agent_writes(replica, "", "", node_name=node_name, region="")
-    fields = (SetRegister(profile, NS_SELF, name, from_json(it)) for name, it in values.items())
-    return [*creation, *fields]
+    return [*creation, *(SetRegister(profile, NS_SELF, name, it) for name, it in stored.items())]
 
 
 def profile_field(replica: Readable, author: NodeKey, name: str) -> Json:
     """Return a field that a node has set in its profile."""
     store = replica.store
     value = to_json(read_fields(replica, profile_id(store, author)).register(NS_SELF, name))
+    if store.scopes.has_subtrees and name in QUOTING:
+        value = with_parts(store, author, name, value)
     return with_copies(store, author, name, value) if store.scopes.restricted else value
 
 

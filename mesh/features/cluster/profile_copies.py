@@ -6,7 +6,8 @@ it knows. One full reader makes the first copy of all, and then stands in for th
 are away, or may not write there.
 
 A field is copied only if `_FIELDS` has a rule for it. A worker is copied only if it may take tasks
-of the subtree, and without anything that it says of other tasks.
+of the subtree, and without anything that it says of other tasks. The same rules make the parts of
+a divided profile (`node_profile.is_divided`).
 """
 
 from __future__ import annotations
@@ -16,12 +17,15 @@ from contextlib import suppress
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
+from capability.member_scopes import RECORDING
 from capability.ops import NS_PLAIN, NS_SELF, OP_REGISTER, Op, Register
 from capability.permissions import CREATE, WRITE
 from crdt.classes import define, field, frozen
 from mesh.core.errors import MeshError
 from mesh.core.writes import SetRegister, Write
 from mesh.features.access.rights import has_permission
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.record_scopes import record_writes
 from mesh.features.agents.registry import profile_field
 from mesh.features.budgets.budget_shares import is_near
 from mesh.features.landing import presence
@@ -29,16 +33,24 @@ from mesh.features.runs import paused_workers, published_workers, takers
 from mesh.features.runs.groups import swarm_in
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.node.node import Node
+from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.replica.rights import may_read, reads_all, would_be_valid
 from mesh.replica.transient import permanent_members
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.gates import lineage
-from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text
+from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
 from mesh.worknode.system import node_profile
 from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
-from mesh.worknode.system.node_profile import own_scope, profile_id
+from mesh.worknode.system.node_profile import (
+    MOVED,
+    NO_SESSION,
+    PARTS,
+    is_divided,
+    own_scope,
+    record_id,
+)
 from mesh.worknode.system.profile_copies import BLOCKED, COMPLETE, FOLDER, copy_name
 
 #: A copy also depends on the tree, so it is made again this often although the profile is the same.
@@ -128,7 +140,7 @@ class _Copy:
         names = {it: it for it in reasons} if isinstance(reasons, dict) else {}
         serving = [(it.process, it.number) for it in workers if self._is_served_from(it.subtree)]
         paused = filter(None, (paused_workers.reason_of(it, names) for it in serving))
-        return dict.fromkeys(paused, "a full reader sees why") or None
+        return dict.fromkeys(paused, "its machine says why") or None
 
     def landers(self, name: str) -> Json:
         linked = self._repository()
@@ -168,6 +180,7 @@ async def update_copies(node: Node) -> None:
     await node.settled()
     if node.replica.entry_store.is_behind:
         return
+    await update_parts(node)
     slices = TimeSlices(node)
     for subtree in [
         it for it in _restricted_subtrees(node) if _copies_own(node, node.node_key, it)
@@ -182,6 +195,28 @@ async def update_copies(node: Node) -> None:
         if is_stand_in:
             await _write(node, subtree, {BLOCKED: _blocked(node, subtree), COMPLETE: True})
         await slices.next()
+
+
+async def update_parts(node: Node) -> None:
+    """If this node's profile is divided, write into each of its subtrees what concerns that one."""
+    store = node.replica.store
+    if not store.undivided or not is_divided(store, node.node_key):
+        return
+    own = own_scope(store, node.node_key)
+    may_record = permission_filter(Context(node, is_running=True), RECORDING)
+    scopes = filter(store.is_in_tree, store.scopes.by_holder.get(node.node_key, ()))
+    others = [it for it in scopes if it != own and may_record(it)]
+    for scope in (own, *others) if may_record(own) else ():
+        copy = _Copy(node, node.node_key, scope)
+        values = {it: _FIELDS[it](copy, it) if it in _FIELDS else None for it in store.undivided}
+        record = record_id(store, scope, node.node_key, NO_SESSION)
+        if scope == own:
+            # Without a mark, a part could be taken for the profile.
+            moved = store.value(record, NS_SELF, MOVED) or node.now().wall_ms
+            values |= {PARTS: [*map(id_text, others)], MOVED: to_json(moved)}
+        if writes := _changes(node, record, NS_SELF, values):
+            await node.submit([*record_writes(node, scope), *writes])
+            await node.settled()
 
 
 def _restricted_subtrees(node: Node) -> list[WorknodeId]:
@@ -217,7 +252,9 @@ async def _update_copy(node: Node, member: NodeKey, subtree: WorknodeId) -> None
     if is_created_in(store, own_scope(store, member), subtree):
         return  # The subtree's readers have the profile itself.
     folder = folder_named(store, FOLDER, subtree)
-    cells = [store.register(profile_id(store, member), NS_SELF, name) for name in _FIELDS]
+    scopes = store.scopes.by_holder.get(member, (store.root,))
+    records = [record_id(store, scope, member, NO_SESSION) for scope in scopes]
+    cells = [store.register(record, NS_SELF, name) for record in records for name in _FIELDS]
     cells += (store.register(folder, NS_PLAIN, copy_name(member, name)) for name in _FIELDS)
     source = [cell and cell.hlc for cell in cells], node.now().mono_ms // _STALE_MS
     seen = node.services.get(_Sources).seen
@@ -242,14 +279,16 @@ def _blocked(node: Node, subtree: WorknodeId) -> Json:
     return [id_text(it) for it in (items if len(items) <= _BLOCKED_MAX else [subtree])] or None
 
 
+def _changes(node: Node, item: WorknodeId, ns: int, values: dict[str, Json]) -> list[Write]:
+    return [
+        SetRegister(item, ns, name, stored)
+        for name, value in values.items()
+        if (stored := from_json(value)) != node.replica.store.value(item, ns, name)
+    ]
+
+
 async def _write(node: Node, subtree: WorknodeId, values: dict[str, Json]) -> None:
     store = node.replica.store
-    folder = folder_named(store, FOLDER, subtree)
-    writes: list[Write] = [
-        SetRegister(folder, NS_PLAIN, name, stored)
-        for name, value in values.items()
-        if (stored := from_json(value)) != store.value(folder, NS_PLAIN, name)
-    ]
-    if writes:
+    if writes := _changes(node, folder_named(store, FOLDER, subtree), NS_PLAIN, values):
         await node.submit([*folder_writes(store, FOLDER, subtree), *writes])
         await node.settled()

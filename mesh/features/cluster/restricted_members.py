@@ -29,7 +29,7 @@ _LINKS_S: Final = 5.0
 
 async def serve_restricted_members(node: Node) -> None:
     """Copy profiles, decide referrals, and renew this node's own, until cancelled."""
-    while not node.replica.entry_store.ledger.links.has_restricted:  # noqa: ASYNC110 - cheaper than a look at each commit
+    while not _is_needed(node):  # noqa: ASYNC110 - cheaper than a look at each commit
         await trio.sleep(_WAIT_S)
     copying = partial(poll, starts_now=True, quiet_s=_COPY_QUIET_S)
     async with trio.open_nursery() as nursery:
@@ -37,6 +37,12 @@ async def serve_restricted_members(node: Node) -> None:
         nursery.start_soon(copying, node, "profile copies", partial(update_copies, node), _COPY_S)
         nursery.start_soon(poll, node, "renewals", partial(_renew, node), RENEWAL_S)
         nursery.start_soon(poll, node, "full readers", partial(_publish_lack, node), _LINKS_S)
+
+
+def _is_needed(node: Node) -> bool:
+    # A later restricted member would read the history of a profile that was not divided.
+    replica = node.replica
+    return replica.entry_store.ledger.links.has_restricted or bool(replica.store.undivided)
 
 
 async def _renew(node: Node) -> None:

@@ -27,13 +27,14 @@ from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.syntax.text import Json, id_text
+from mesh.worknode.system import node_profile
 from mesh.worknode.system.node_profile import has_left
 lazy from mesh.features.landing import forge_writer
 lazy from mesh.features.landing.records import Target, is_same_repository
 lazy from mesh.features.landing.role import VIA_MESH, Role
 lazy from mesh.operations.args import LandingQueueArgs
 
-FIELD: Final = "_landers"
+FIELD: Final = node_profile.LANDERS
 _PUSH: Final = "push"
 _FORGE: Final = "forge"
 #: How often a node looks at its landers' processes.

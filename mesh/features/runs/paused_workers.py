@@ -25,12 +25,13 @@ from mesh.operations.context import Context
 from mesh.storage.loop_registry import loop_registrations
 from mesh.storage.worker_registry import Stop, last_stop, registrations, resumes_at_ms
 from mesh.worknode.lookup.reading import read_fields
+from mesh.worknode.system import node_profile
 from mesh.worknode.system.node_profile import has_left, profile_id
 
-PAUSED: Final = "_paused_workers"
-_HELD_JOBS: Final = "_held_jobs"
-_SLOWED: Final = "_slowed_workers"
-_STOPPED: Final = "_stopped_worker"
+PAUSED: Final = node_profile.PAUSED
+_HELD_JOBS: Final = node_profile.HELD_JOBS
+_SLOWED: Final = node_profile.SLOWED
+_STOPPED: Final = node_profile.STOPPED
 #: Limits on one machine's workers and on the length of a reason, so that all fit in one field.
 WORKERS_MAX: Final = 16
 _REASON_CHARACTERS_MAX: Final = 300

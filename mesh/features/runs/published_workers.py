@@ -21,8 +21,9 @@ from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_status import RunningStep, WorkerStatus, parse_status
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.syntax.text import Json, id_bytes, id_text
+from mesh.worknode.system import node_profile
 
-FIELD: Final = "_loops"
+FIELD: Final = node_profile.LOOPS
 SLOW_STEP_MS: Final = 60_000
 _SLOW_STEPS_MAX: Final = 3
 #: A machine publishes as many workers as fit in this many characters: about thirty.

@@ -127,6 +127,8 @@ class Store:
     #: `mesh.worknode.syntax.redaction`.
     secrets: dict[bytes, str] = field(factory=dict, repr=False, eq=False)
     told: Told | None = field(default=None, repr=False, eq=False)
+    #: The whole values of the fields that this node's profile has in parts. They are not stored.
+    undivided: dict[str, Value] = field(factory=dict, repr=False, eq=False)
     #: This node's key, for the limits that only it observes.
     author: NodeKey = NodeKey(b"")
     #: The ledger's record of where members' system folders may be.

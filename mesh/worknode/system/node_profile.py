@@ -16,8 +16,8 @@ from crdt.hlc import milliseconds
 from crdt.memo import memoized
 from mesh.worknode.state.store import Store
 from mesh.worknode.syntax.text import Json, id_bytes, id_text, to_json
-from mesh.worknode.system.folders import folder_id, folders_named, scope_of_folder
-from mesh.worknode.system.profile_copies import copies, with_copies
+from mesh.worknode.system.folders import folder_id, folders_named, is_created_in, scope_of_folder
+from mesh.worknode.system.profile_copies import copies, joined, with_copies
 
 #: The agents folder.
 FOLDER: Final = "agents"
@@ -40,6 +40,23 @@ POSTS: Final = "_posts"
 FOLLOWERS: Final = "_majority_workers"
 #: When a node has moved its profile here from another subtree.
 MOVED: Final = "_moved"
+#: The other subtrees in which a divided profile has a part.
+PARTS: Final = "_parts"
+#: The filters of a machine's workers and of its reviewers, their statuses, and its landers.
+TAKERS: Final = "_workers"
+REVIEWERS: Final = "_reviewers"
+LOOPS: Final = "_loops"
+LANDERS: Final = "_landers"
+#: Why its workers are in trouble.
+PAUSED: Final = "_paused_workers"
+HELD_JOBS: Final = "_held_jobs"
+SLOWED: Final = "_slowed_workers"
+STOPPED: Final = "_stopped_worker"
+#: The fields that may have text of any subtree in which the node works.
+QUOTING: Final = frozenset(
+    {TAKERS, REVIEWERS, LOOPS, LANDERS, PAUSED, HELD_JOBS, SLOWED, STOPPED}
+    | {"_setup_needed", "_service_failing"}
+)
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _PROFILES_MAX: Final = 1_024
 
@@ -60,6 +77,30 @@ def own_scope(store: Store, author: NodeKey) -> WorknodeId:
 
 def is_restricted(store: Store, author: NodeKey) -> bool:
     return own_scope(store, author) != store.root
+
+
+def is_divided(store: Store, author: NodeKey) -> bool:
+    """
+    Whether a node has had a subtree outside the one with its profile, whose readers may lack it.
+
+    Such a node writes the `QUOTING` fields in parts: in each subtree, what concerns that subtree.
+    """
+    scopes = {*store.scopes.by_holder.get(author, ()), *store.scopes.restricted.get(author, ())}
+    if len(scopes) < 2:
+        return False
+    own = own_scope(store, author)
+    return not all(is_created_in(store, scope, own) for scope in scopes)
+
+
+def with_parts(store: Store, author: NodeKey, name: str, value: Json) -> Json:
+    """Join the other parts of a field to the *value* that it has in the profile."""
+    if author == store.author and name in store.undivided and is_divided(store, author):
+        return to_json(store.undivided[name])
+    texts = to_json(store.value(profile_id(store, author), NS_SELF, PARTS))
+    for scope in filter(None, map(id_bytes, map(str, texts))) if isinstance(texts, list) else ():
+        part = store.value(record_id(store, scope, author, NO_SESSION), NS_SELF, name)
+        value = joined(value, to_json(part))
+    return value
 
 
 @memoized(_PROFILES_MAX)

@@ -46,14 +46,20 @@ def copies(store: Store, author: NodeKey, name: str) -> list[RegisterCell]:
 def with_copies(store: Store, author: NodeKey, name: str, value: Json) -> Json:
     """Join the copies of a field to the *value* that it has in the profile, if that is readable."""
     for cell in copies(store, author, name):
-        match value, to_json(cell.value):
-            case None, copy:
-                value = copy
-            case dict(known), dict(copy):
-                value = copy | known
-            case list(known), list(copy):
-                # A worker that serves several of this node's subtrees is in the copy of each.
-                value = [*known, *(row for row in copy if row not in known)]
+        value = joined(value, to_json(cell.value))
+    return value
+
+
+def joined(value: Json, more: Json) -> Json:
+    """Join what a field says of one subtree to the *value* that it has for others."""
+    match value, more:
+        case None, _:
+            return more
+        case dict(known), dict(rows):
+            return rows | known
+        case list(known), list(rows):
+            # A worker that serves several subtrees is listed for each.
+            return [*known, *(row for row in rows if row not in known)]
     return value
 
 
