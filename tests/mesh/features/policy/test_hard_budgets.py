@@ -10,7 +10,7 @@ import trio
 from mesh.api.socket.client import NodeError
 from mesh.features.agents.prices import UNKNOWN_RATES
 from mesh.features.budgets.budget_shares import BudgetShares
-from mesh.features.runs import claim_status, loops, run_stops
+from mesh.features.runs import loops, run_stops
 from mesh.features.runs.running_tasks import RUNNING_S
 from mesh.features.tasks.outcomes.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
@@ -94,12 +94,12 @@ def count_readings(monkeypatch):
     """Return a list that gains a task whenever a watch works out whether its run must stop."""
     read = []
 
-    def stop_reason(context, task, **options):
+    def counted(context, task, find_stop=run_stops.find_stop, **options):
         read.append(task)
-        return run_stops.stop_reason(context, task, **options)
+        return find_stop(context, task, **options)
 
-    for module in (loops, claim_status):
-        monkeypatch.setattr(module, "stop_reason", stop_reason)
+    for module in (loops, run_stops):
+        monkeypatch.setattr(module, "find_stop", counted)
     return read
 
 
