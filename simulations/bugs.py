@@ -15,7 +15,8 @@ from typing import Any
 
 from attrs import evolve
 
-from capability.entry import LANE_DATA
+from capability.data_body import EMPTY_BODY
+from capability.entry import LANE_DATA, make_entry
 from capability.ids import NodeKey, WorknodeId
 from capability.verdict import Reason
 from crdt.codec import encode
@@ -152,6 +153,31 @@ def keeps_rows(original: Callable[..., list[Any]]) -> object:
         return drained
 
     return drain
+
+
+def holds_too_long(_original: object) -> object:
+    def hold(rows: Any, slot: int, now_ms: int) -> None:
+        rows.held.add(slot)
+        rows.schedule(slot, now_ms, is_soft=False)
+
+    return hold
+
+
+def sends_draft(original: Callable[..., list[Any]]) -> object:
+    """Seeded bug: peers get an entry as it was signed before the held writes joined it."""
+
+    def seal(writer: Any) -> list[Any]:
+        has_rows = writer.group is not None and bool(writer.group.sealed_slots)
+        effects = original(writer)
+        if has_rows:
+            header = writer.fresh[-1].header
+            same = {name: getattr(header, name) for name in ("lane", "seq", "prev", "hlc", "kind")}
+            writer.fresh[-1] = make_entry(
+                writer.signer, mesh_id=writer.mesh_id, leaf=header.leaf, body=EMPTY_BODY, **same
+            )
+        return effects
+
+    return seal
 
 
 def keeps_body(_original: Callable[..., bytes]) -> object:

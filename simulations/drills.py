@@ -72,6 +72,7 @@ _SLOW_RACE: Final = evolve(
 _DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
 #: Three hosts that prune about four times, while one of them is away.
 _PRUNING: Final = evolve(_CALM, nodes=3, minutes=0.6, load=Load(0, 0, intruders=0, prune_every_s=8))
+_HOLDING: Final = evolve(_CALM, minutes=0.2, load=Load(intruders=0, holds=True))
 _SEEDS_MAX = 10_000
 
 
@@ -169,6 +170,18 @@ DRILLS: Final[dict[str, Drill]] = {
         plant("mesh.replica.write.pending:PendingRows", "drain", bugs.keeps_rows),
         _CALM,
         ("exactly once", "acknowledged"),
+    ),
+    "draft sent": Drill(
+        "peers get an entry without the held writes that it has here (`mesh.replica.write.writer`)",
+        plant("mesh.replica.write.writer:Writer", "seal", bugs.sends_draft),
+        _HOLDING,
+        ("no fork",),
+    ),
+    "held too long": Drill(
+        "a held write waits as long as any buffered one (`mesh.replica.write.pending`)",
+        plant("mesh.replica.write.pending:PendingRows", "hold", bugs.holds_too_long),
+        _HOLDING,
+        ("brief holds",),
     ),
     "always in sync": Drill(
         "every peer is reported as in sync (`mesh.gossip.session`)",

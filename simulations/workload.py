@@ -18,6 +18,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
+from simulations.checkers.brief_holds import BriefHolds
 from simulations.checkers.fresh_progress import FreshProgress
 from simulations.delegation import DelegationLoad
 from simulations.files import FileLoad
@@ -94,6 +95,8 @@ class Load:
     reports: bool = False
     #: The mean time between prunings, which bring their own writes; see `simulations.pruning`.
     prune_every_s: float = 0.0
+    #: Whether all buffered writes are held, as a busy node's costs are; see `mesh.node.holding`.
+    holds: bool = False
 
     def scaled(self, pace: float) -> Load:
         """Return a copy of these workload settings with the write rates multiplied by *pace*."""
@@ -131,6 +134,9 @@ class Workload(Watcher):
     def start(self) -> None:
         """Start the simulated workload: random writes, and any agents, attackers or downloads."""
         self.world.watch.add(self)
+        if self.load.holds:
+            self.world.is_holding = True
+            self.world.watch.add(BriefHolds(self.world))
         for number in range(self.load.intruders):
             intruder = Intruder(
                 self.world,

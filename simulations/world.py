@@ -27,7 +27,7 @@ from capability.keys import SeedSigner
 from capability.ticket import Ticket
 from mesh.core.effects import Reply
 from mesh.core.errors import Denied
-from mesh.core.inputs import EVENTUAL, Input, Received, Submit
+from mesh.core.inputs import EVENTUAL, HELD, LOCAL, Input, Received, Submit
 from mesh.core.writes import Write
 from mesh.replica.transient import ephemeral_label
 from mesh.storage.memory import MemoryStore
@@ -112,6 +112,8 @@ class World:
     #: The heartbeat interval; 0 disables heartbeats. Only task takeover needs them, and with a
     #: thousand hosts they would be most of the traffic.
     beat_ms: int = 0
+    #: Whether `submit` turns LOCAL writes into HELD ones.
+    is_holding: bool = field(default=False, kw_only=True)
     now_us: int = 0
     hosts: list[Host] = field(factory=list)
     by_name: dict[str, Host] = field(factory=dict)
@@ -359,6 +361,8 @@ class World:
         """
         if not host.is_up or host.attacker is not None:
             return None
+        if self.is_holding and level == LOCAL:
+            level = HELD
         request = Submit(host.next_request(), writes, level, session)
         self.watch.submitted(host, request)
         host.put(request)

@@ -13,6 +13,8 @@ SKEW_MS_MAX: Final = 60_000
 FLUSH_INTERVAL_MS: Final = 10_000
 #: The same for SOFT writes. Connected peers already have them by gossip.
 SOFT_FLUSH_MS: Final = 120_000
+#: The same for HELD writes. It must stay far below the two heartbeats of a hard budget's bound.
+HOLD_MS: Final = 500
 #: Pending LOCAL rows above which they are sealed at once. This bounds memory and start-up time.
 PENDING_ROWS_MAX: Final = 10_000
 #: Entries remembered as sealed from buffered writes before any peer reported its log heads, summed

@@ -44,6 +44,7 @@ from mesh.core.events import Event
 from mesh.core.inputs import (
     MDNS,
     Address,
+    Consult,
     Found,
     Input,
     LinkClosed,
@@ -216,6 +217,17 @@ class Driver[E: EnginePort]:
             window.apply(make(UNAWAITED))
             return None
         return await self.request(make)
+
+    @property
+    def is_in_window(self) -> bool:
+        """Whether the calling task is inside `one_entry`, and its entry is still open."""
+        return self._windows.current() is not None
+
+    def consult_in_window(self, make: Callable[[int], Consult]) -> object:
+        """Return the answer of this node's own arbiter. `is_in_window` must hold."""
+        window = self._windows.current()
+        assert window is not None, "the caller has not suspended since it has checked"
+        return window.apply(make(UNAWAITED))
 
     async def settled(self) -> None:
         """Wait until the state is durable, or inside `one_entry` will be when the block ends."""

@@ -22,7 +22,7 @@ import trio
 from crdt.classes import define, field
 from mesh.core.effects import Effect, Reply
 from mesh.core.errors import MeshError
-from mesh.core.inputs import Input, Submit
+from mesh.core.inputs import Consult, Input, Submit
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.step import BatchFailed
 
@@ -42,8 +42,8 @@ class Window:
     error: MeshError | None = None
     is_extended: bool = False
 
-    def apply(self, item: Submit) -> None:
-        """Pass *item* to the engine. Raises the MeshError with which it is refused."""
+    def apply(self, item: Submit | Consult) -> object:
+        """Pass *item* to the engine, and return any immediate answer to it. Raises a refusal."""
         self.check()
         self.inputs.append(item)
         try:
@@ -52,9 +52,13 @@ class Window:
             self.error = failed.error
             raise copy(failed.error) from failed.__cause__
         self.effects += effects
+        answer = None
         for effect in effects:
-            if isinstance(effect, Reply) and effect.error is not None:
-                raise effect.error
+            if isinstance(effect, Reply):
+                if effect.error is not None:
+                    raise effect.error
+                answer = effect.value
+        return answer
 
     def check(self) -> None:
         if self.error is not None:

@@ -66,6 +66,10 @@ class _Asked:
     due_ms: int
 
 
+def _subject(item: Consult) -> WorknodeId:
+    return item.counts[-1].subtree if item.counts else item.task
+
+
 @define
 class Arbiters:
     """One node's roles: it asks arbiters, serves as one, and forwards other nodes' questions."""
@@ -116,15 +120,20 @@ class Arbiters:
 
     # -- asking ---------------------------------------------------------------------------------
 
-    def _first_in_rank(self, item: Consult, others: Iterable[NodeKey], now: Now) -> NodeKey:
-        subject = item.counts[-1].subtree if item.counts else item.task
+    def is_own(self, task: WorknodeId, now: Now) -> bool:
+        """Whether this node is the arbiter of a task without a rate, and so answers at once."""
+        return self._first_in_rank(task, self.askers.live, now) == self._own
+
+    def _first_in_rank(self, subject: WorknodeId, others: Iterable[NodeKey], now: Now) -> NodeKey:
         if may_read := self.beats.reading(now.wall_ms):
             # Any other node would never see the claims arrive.
             others = [node for node in others if may_read(node, subject)]
         return min((self._own, *others), key=lambda node: weight(node, subject))
 
     def _ask(self, item: Consult, due_ms: int, now: Now) -> list[Effect]:
-        arbiter = self._first_in_rank(item, self.askers.live.difference(self._silent), now)
+        arbiter = self._first_in_rank(
+            _subject(item), self.askers.live.difference(self._silent), now
+        )
         if arbiter == self._own:
             ruling = self.clearances.decide(arbiter, item.task, item.attempt, item.counts, now)
             return [self._reply(item, arbiter, ruling, now)]
@@ -161,7 +170,9 @@ class Arbiters:
     def _reply(self, item: Consult, arbiter: NodeKey, ruling: Ruling, now: Now) -> Reply:
         live = self.askers.live
         # The others ask the same arbiter only if they see the same askers, and pass over none.
-        is_common = self.askers.is_settled(now) and arbiter == self._first_in_rank(item, live, now)
+        is_common = self.askers.is_settled(now) and arbiter == self._first_in_rank(
+            _subject(item), live, now
+        )
         barred = live.difference(self._silent) if is_common else ()
         return Reply(item.request, Advice(ruling, arbiter, tuple(sorted(barred))))
 

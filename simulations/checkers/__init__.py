@@ -22,6 +22,7 @@ Writes:
 - `writes`: no write that `acknowledgements` has recorded is lost or duplicated.
 - `durability`: nothing is visible before it is on disk.
 - `read_your_writes`: a host shows a write as soon as it acknowledges the write.
+- `brief_holds`: a held write is due for the log within its limit.
 - `events`: subscribers hear of every change.
 
 Peers:

@@ -115,7 +115,7 @@ class CausalOrder(Checker):
 
 @define(eq=False)
 class NoFork(Checker):
-    """Checks that an honest node never signs two entries for the same position in its log."""
+    """Checks that no two hosts' copies of a position in an honest node's log ever differ."""
 
     NAME: ClassVar[str] = "no fork"
 

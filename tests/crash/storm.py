@@ -32,7 +32,7 @@ from capability.entry import decode_entry
 from capability.ids import root_worknode, worknode_id
 from capability.keys import SeedSigner
 from mesh.core.errors import MeshError
-from mesh.core.inputs import EVENTUAL, LOCAL
+from mesh.core.inputs import EVENTUAL, HELD, LOCAL
 from mesh.core.writes import (
     AddToSet,
     Append,
@@ -113,7 +113,8 @@ class Writer:
     async def once(self, k: int) -> None:
         match self.rnd.randrange(13):
             case 0 | 1 | 2:
-                await self.submit([self.rnd.choice(self.local_writes(k))], LOCAL)
+                # Half of them are held, so the other writers' entries take them along.
+                await self.submit([self.rnd.choice(self.local_writes(k))], HELD if k % 2 else LOCAL)
             case 3:
                 label = f"{self.name}.{k}"
                 # Removing a value that was never added is a no-op, so its reply has no timestamp of

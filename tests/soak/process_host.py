@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from mesh.node import holding
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import run
 from tests.judging.ledger import Ledger
@@ -43,6 +44,7 @@ async def start_module(
         "HOME": str(SCRATCH),
         "TMPDIR": str(SCRATCH),
         "MESH_HOME": str(home),
+        holding.VARIABLE: os.environ.get(holding.VARIABLE, ""),
     }
     command = (*prefix, sys.executable, "-m", *map(str, words))
     return await asyncio.create_subprocess_exec(

@@ -650,11 +650,35 @@ async def claim_several(context: Context, args: WorkerClaimArgs, most: int, loop
     deadline_s = _deadline_s(context, args)
     waiter = _Waiter(context, args, queue, deadline_s, most=min(most, _CLAIMED_MAX), loop=loop)
     claimed, is_empty = await waiter.run()
+    return Claimed(_noted_as_running(context, claimed), is_empty)
+
+
+async def claim_several_at_once(
+    context: Context, args: WorkerClaimArgs, most: int, loop: Loop
+) -> list[WorkView]:
+    """Like `claim_at_once`, for a loop of the SDK, which asks again if it gets nothing."""
+    waiter = _Waiter(
+        context,
+        args,
+        context.services.get(WorkerQueue),
+        trio.current_time(),
+        may_ask_voters=False,
+        most=min(most, _CLAIMED_MAX),
+        loop=loop,
+        keeps_looking=True,
+    )
+    note_alive(context.node, loop.registration)
+    with provisional.readings(), suppress(_NeedsVoters, CatchingUp):
+        return _noted_as_running(context, await waiter.claim(waiter.task_filter()))
+    return []
+
+
+def _noted_as_running(context: Context, claimed: list[WorkView]) -> list[WorkView]:
     # A claim may have ended while another of the list was waiting.
     tasks = [view for view in claimed if holds_attempt(context, *_run_of(view))]
     for view in tasks:
         context.services.get(RunningTasks).note(context, _run_of(view), is_supervised=False)
-    return Claimed(tasks, is_empty)
+    return tasks
 
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:

@@ -8,6 +8,8 @@ per `FLUSH_INTERVAL_MS`. Reads overlay the rows; the state hash covers only seal
 A *soft* row is a progress report that peers receive by gossip. It is sealed with the next other
 write to its task, or after `SOFT_FLUSH_MS`. Softness is not stored: a restart seals all rows.
 
+A *held* row waits only for its session's next entry, or for `HOLD_MS`; see `mesh.node.holding`.
+
 Set and multi-value writes are never buffered: they name the dots that they replace, so they cannot
 be coalesced.
 """
@@ -27,7 +29,13 @@ from capability.ops import Op
 from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX, Value, decode, encode
-from mesh.core.limits import EARLY_ENTRIES_MAX, FLUSH_INTERVAL_MS, SOFT_FLUSH_MS, TEXT_BYTES_MAX
+from mesh.core.limits import (
+    EARLY_ENTRIES_MAX,
+    FLUSH_INTERVAL_MS,
+    HOLD_MS,
+    SOFT_FLUSH_MS,
+    TEXT_BYTES_MAX,
+)
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.state.store import Reported
@@ -112,6 +120,8 @@ class PendingRows:
     #: When each soft row must be sealed, by slot, earliest first; and the stamp of the latest.
     soft: dict[int, int] = field(factory=dict)
     soft_hlc: int = 0
+    #: The slots of the held rows.
+    held: set[int] = field(factory=set)
     #: Rows up to this slot wait for a peer's report (`mesh.replica.repair.startup_rows`).
     startup_until: int = 0
     #: Entries into which an operation forced such rows before that report; the first
@@ -144,6 +154,18 @@ class PendingRows:
             if self.due_ms is None:
                 self.due_ms = now_ms + FLUSH_INTERVAL_MS
 
+    def hold(self, slot: int, now_ms: int) -> None:
+        """Like `schedule`, for a held row. All rows that are not soft are then sealed with it."""
+        self.soft.pop(slot, None)
+        self.held.add(slot)
+        if self.due_ms is None or self.due_ms > now_ms + HOLD_MS:
+            self.due_ms = now_ms + HOLD_MS
+
+    def held_for(self, session: str) -> set[WorknodeId]:
+        """Return the items on which *session* has held rows."""
+        rows = map(self.rows.__getitem__, self.held)
+        return {row.write.node for row in rows if row.session == session}
+
     def due(self, now_ms: int) -> set[WorknodeId] | None:
         """Return the items whose buffered writes are due to enter the log; None means all."""
         for slot in list(takewhile(lambda slot: self.soft[slot] <= now_ms, self.soft)):
@@ -157,6 +179,7 @@ class PendingRows:
         """Cancel the flush deadlines but keep the buffered writes, as the node cannot write."""
         self.due_ms = None
         self.soft.clear()
+        self.held.clear()
 
     def reported(self) -> Reported:
         """Return each task's latest progress report that is gossiped but not in the log yet."""
@@ -259,6 +282,7 @@ class PendingRows:
         for slot in slots:
             node = self.rows.pop(slot).write.node
             self.soft.pop(slot, None)
+            self.held.discard(slot)
             self._by_node[node].remove(slot)
             if not self._by_node[node]:
                 del self._by_node[node]

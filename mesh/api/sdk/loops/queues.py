@@ -27,6 +27,7 @@ from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
 from mesh.runs.groups import ONLY_GROUP, Group
 from mesh.storage.worker_status import own_version
+lazy from mesh.api.sdk.loops.endings import Ending, Endings
 lazy from mesh.api.sdk.loops.node_waits import is_passing
 lazy from mesh.runs.outcomes import Call
 
@@ -178,7 +179,9 @@ class PolledQueue:
     ) -> News:
         raise Unsupported.of("task.step")
 
-    async def end(self, call: Call, attempt: int) -> ClaimState | None:
+    async def end(
+        self, call: Call, attempt: int, _endings: Endings | None = None
+    ) -> ClaimState | None:
         """
         End a loop's run, and return the claim's state if the claim was lost.
 
@@ -246,6 +249,8 @@ class NodeQueue:
     _recovered: set[str] = field(factory=set)
     #: The requests for tasks that have failed with a passing error, perhaps after a claim.
     _failed: deque[tuple[Wanted, str]] = field(factory=deque)
+    #: Whether the node has asked for results and claims in one request, when it last gave tasks.
+    _wants_ends: bool = False
 
     async def take(
         self, wanted: Wanted, most: int, *, on_rights: OnRights, **more: object
@@ -273,11 +278,32 @@ class NodeQueue:
             await anyio.sleep(POLL_S)
         return None
 
+    async def take_after(
+        self,
+        ends: Sequence[Ending],
+        wanted: Wanted,
+        most: int,
+        *,
+        on_rights: OnRights,
+        **more: object,
+    ) -> list[Claim] | None:
+        """Like `take`, but first end some runs, and do not wait. Later calls meet any error."""
+        with suppress(MeshError):
+            return await self._take(wanted, min(most, TAKEN_MAX), more, on_rights, ends)
+        return None
+
     async def _take(
-        self, wanted: Wanted, most: int, more: Mapping[str, object], on_rights: OnRights
+        self,
+        wanted: Wanted,
+        most: int,
+        more: Mapping[str, object],
+        on_rights: OnRights,
+        ends: Sequence[Ending] = (),
     ) -> list[Claim] | None:
         link = self.link
         request = os.urandom(8).hex()
+        if ends:
+            more = {**more, "ends": [it.run for it in ends]}
         if wanted.worker_version:
             more = {**more, "worker_version": wanted.worker_version}
         try:
@@ -291,10 +317,13 @@ class NodeQueue:
             link.start(self._release_strays_in_time, wanted, request)
             raise
         except MeshError as error:
-            if is_passing(error) and not isinstance(error, BackPressure):
+            if ends or (is_passing(error) and not isinstance(error, BackPressure)):
                 self._failed.append((wanted, request))
             raise
         self._claimed.update(view["id"] for view in taken["tasks"])
+        self._wants_ends = taken.get("wants_ends", False)
+        for ending, response in zip(ends, taken.get("ended", ()), strict=True):
+            ending.response = response
         if rights := taken.get("rights"):
             on_rights(rights["grants"], rights["lost"])
         groups = taken["groups"]
@@ -367,7 +396,9 @@ class NodeQueue:
             await self._response(report)
         return News.of(run)
 
-    async def end(self, call: Call, attempt: int) -> ClaimState | None:
+    async def end(
+        self, call: Call, attempt: int, endings: Endings | None = None
+    ) -> ClaimState | None:
         """End a loop's run. The node decides whether a lost claim may still report."""
         if call.operation == "ask":
             # A report carries no question.
@@ -375,9 +406,16 @@ class NodeQueue:
             call = Call("release", {"node": call.arguments["node"]})
         arguments = {name: it for name, it in call.arguments.items() if it is not None}
         task = arguments.pop("node")
-        run = await self._report(
-            task, attempt=attempt, end=call.operation, arguments=masked(arguments)
-        )
+        facts = {"attempt": attempt, "end": call.operation, "arguments": masked(arguments)}
+        report = _Report([task, facts])
+        # After any other outcome, the loop may have to pause, or skip the task. After a failed
+        # request, `take` has to clean up.
+        is_plain = call.operation == "done" and not self._failed
+        if endings is not None and self._wants_ends and is_plain:
+            report.response = await endings.send(report.run)
+        if report.response is None:
+            self._unsent.append(report)
+        run = await self._response(report)
         return state if (state := ClaimState(run["state"])).is_lost else None
 
     async def _report(self, task: str, **facts: Any) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from anyio.abc import TaskGroup
 
 from crdt.classes import define
 from mesh.api.sdk.errors import Halted, Snooze, Stopped, Unsupported, log_warning
+from mesh.api.sdk.loops.endings import Endings
 from mesh.api.sdk.loops.queues import Claim, Wanted
 from mesh.api.sdk.process.helpers import asyncio_task
 from mesh.api.sdk.process.termination import is_exit_by_signal, raise_exit
@@ -111,6 +112,9 @@ class Server:
         self._ended = anyio.Event()
         self._scope = anyio.CancelScope()
         self._takers = {anyio.CancelScope() for _ in range(min(jobs, _REQUESTS_MAX))}
+        #: The takers that wait for a free job.
+        self._idle_takers: set[anyio.CancelScope] = set()
+        self._endings = Endings(self._may_send_ends, self._wake_waiting_jobs)
         #: Each run, and whether its handler is async.
         self._runs: dict[Run, bool] = {}
         #: When each run that was told to end begins to count as holding its job.
@@ -241,11 +245,11 @@ class Server:
     async def _take(self, group: TaskGroup, scope: anyio.CancelScope) -> None:
         with scope:
             while True:
-                while self._free <= self._loop.withheld_jobs:
-                    await self._freed.wait()
-                reserved = self._free - self._loop.withheld_jobs
+                await self._until_job_is_free(scope)
+                reserved = max(0, self._free - self._loop.withheld_jobs)
                 self._free -= reserved
-                claims = await self._loop.take(self._wanted, reserved)
+                claims = await self._request(reserved)
+                # The tasks for the jobs of ending runs leave a debt, until those runs have ended.
                 self._give_back(reserved - len(claims or ()))
                 if claims is None:
                     continue
@@ -258,6 +262,28 @@ class Server:
                     self._runs[task._run] = is_async  # noqa: SLF001 - hidden only from handlers
                     group.start_soon(self._guarded, partial(self._run_job, task, claim))
         self._takers.discard(scope)
+
+    async def _until_job_is_free(self, taker: anyio.CancelScope) -> None:
+        """Wait until a job is free, or is about to be once its result has been sent."""
+        self._idle_takers.add(taker)
+        try:
+            while self._free <= self._loop.withheld_jobs and not self._endings:
+                await self._freed.wait()
+        except BaseException:
+            self._endings.turn_back()
+            raise
+        finally:
+            self._idle_takers.discard(taker)
+
+    def _may_send_ends(self) -> bool:
+        # Below zero, a run that has returned from a wait needs the next free job.
+        return bool(self._idle_takers) and self._free >= 0 and self._loop.is_untroubled
+
+    async def _request(self, reserved: int) -> list[Claim] | None:
+        if not self._endings:
+            return await self._loop.take(self._wanted, reserved)
+        with self._endings.taken() as ends:
+            return await self._loop.take_after(ends, self._wanted, reserved + len(ends))
 
     def _is_async_for(self, view: Mapping[str, Any]) -> bool:
         handler = self._handler
@@ -280,6 +306,7 @@ class Server:
         tenant = claim.view.get("tenant")
         run.lending_job = _Loan(run, tenant, self._lend, self._reclaim).during
         run.linger = self._linger
+        run.endings = self._endings
         must_wait = self._busy >= self._jobs
         try:
             await self._become_busy()

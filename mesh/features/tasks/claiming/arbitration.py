@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import filterfalse
 from typing import Final
 
@@ -76,7 +77,10 @@ async def cleared(
     for task in filterfalse(may_begin, asked):
         del questions.barred[task]
     try:
-        if asked:
+        if asked and _decides_in_window(node, asked, rates):
+            for task in filter(questions.barred.__contains__, asked):
+                questions.ask_in_window(task)
+        elif asked:
             async with trio.open_nursery() as nursery:
                 for task in filter(questions.barred.__contains__, asked):
                     nursery.start_soon(questions.ask, task, rates[task])
@@ -84,6 +88,16 @@ async def cleared(
         yield questions.clearance()
     finally:
         await questions.withdraw_unused()
+
+
+def _decides_in_window(
+    node: Node, tasks: Sequence[WorknodeId], rates: Mapping[WorknodeId, list[Rate]]
+) -> bool:
+    """Whether the claims can join the caller's open entry, since no other node need be asked."""
+    if not (node.is_in_window and node.is_holding):
+        return False
+    now = node.now()
+    return all(not rates[task] and node.arbiters.is_own(task, now) for task in tasks)
 
 
 def _counted_rates(context: Context, task: WorknodeId) -> list[Rate]:
@@ -104,8 +118,23 @@ class _Questions:
     async def ask(self, task: WorknodeId, rates: list[Rate]) -> None:
         node = self.node
         attempt = node.replica.store.task_state(task).highest_attempt + 1
+        counts = tuple(_count(node, rate) for rate in rates)
+        answer = None
+        # A node that is too busy to ask claims as if nobody had answered.
+        with suppress(MeshError):
+            answer = await node.request(partial(Consult, task=task, attempt=attempt, counts=counts))
+        await node.settled()
+        self._note(task, attempt, rates, answer)
+
+    def ask_in_window(self, task: WorknodeId) -> None:
+        attempt = self.node.replica.store.task_state(task).highest_attempt + 1
+        question = partial(Consult, task=task, attempt=attempt, counts=())
+        self._note(task, attempt, [], self.node.consult_in_window(question))
+
+    def _note(self, task: WorknodeId, attempt: int, rates: list[Rate], answer: object) -> None:
+        node = self.node
         try:
-            advice = await _consult(node, task, attempt, rates)
+            advice = _yes_in(node, task, rates, answer)
         except Conflict:
             del self.barred[task]
             return
@@ -127,14 +156,8 @@ class _Questions:
                     await self.node.notify(Withdraw(arbiter, task))
 
 
-async def _consult(node: Node, task: WorknodeId, attempt: int, rates: list[Rate]) -> Advice | None:
+def _yes_in(node: Node, task: WorknodeId, rates: list[Rate], advice: object) -> Advice | None:
     """Return the arbiter's yes; None if none has answered. Raises Conflict for a no."""
-    counts = tuple(_count(node, rate) for rate in rates)
-    advice = None
-    # A node that is too busy to ask claims as if nobody had answered.
-    with suppress(MeshError):
-        advice = await node.request(lambda number: Consult(number, task, attempt, counts))
-    await node.settled()
     if not isinstance(advice, Advice):
         return None
     ruling = advice.ruling

@@ -24,7 +24,7 @@ from mesh.worknode.syntax.text import id_text
 #: The operations that write a run's outcome.
 FENCED: Final = frozenset({"done", "fail"})
 #: These call `fence_ends` themselves, since they write one entry, in which they cannot wait.
-_FENCING: Final = frozenset({"loop_report", "worker_finish"})
+_FENCING: Final = frozenset({"loop_report", "loop_take", "worker_finish"})
 
 
 async def fence_ends(context: Context, runs: Iterable[tuple[WorknodeId, int]]) -> None:
