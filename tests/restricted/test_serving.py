@@ -120,6 +120,22 @@ def test_a_task_that_needs_more_rights_is_left_to_a_machine_that_has_them(site, 
     assert site.office.result(task, 120) == "written"
 
 
+def test_a_runner_waits_in_a_task_that_has_got_over_a_failure():
+    def handle(task):
+        if task.attempt == 1:
+            raise RuntimeError("once")
+        task.step("fetch", int)
+        task.sleep(30, name="pause")
+        return "done"
+
+    with open_site("runner") as site, noting_refusals() as refusals:
+        task = site.office.create("Page", under=PUBLIC)
+        site.cluster.start("rent", lambda m: m.serve(handle, under=PUBLIC))
+
+        assert site.office.result(task, 120) == "done"
+    assert refusals == []
+
+
 def test_a_runner_leaves_a_task_that_edits_other_work():
     with open_site("runner") as site:
 
