@@ -84,6 +84,7 @@ generate: $(READY)
 	@$(BIN)/python -m tools.kinds_reference
 	@$(BIN)/python -m tools.limits_reference
 	@$(BIN)/python -m tools.races_reference
+	@$(BIN)/python -m tools.upgrade_reference
 	@$(BIN)/python -m tools.log_reference
 	@$(BIN)/python -m tools.json_reference
 

@@ -30,6 +30,8 @@ CATCH_UP_MS: Final = 300_000
 SCHEDULE_CHARACTERS_MAX: Final = 200
 #: The shortest interval. A node may wait several seconds for its turn to fire.
 INTERVAL_S_MIN: Final = 10
+#: An interval of up to this length is not meant as a time of day.
+_CLOCK_CHANGE_S: Final = 3_600
 _EVERY: Final = "every "
 #: For each field but the seconds: its unit, the number of its values, and how often they repeat.
 _FIELDS: Final = (
@@ -141,6 +143,11 @@ def interval_s(schedule: str) -> int:
     return parse_duration(schedule.lstrip()[len(_EVERY) :])
 
 
+def ignores_zone(schedule: str, zone: str) -> bool:
+    """Whether *schedule* is an interval that seems to be meant as times of day in *zone*."""
+    return is_interval(schedule) and zone != "UTC" and interval_s(schedule) > _CLOCK_CHANGE_S
+
+
 def _interval_firings(
     schedule: str, from_ms: int, seed: bytes, *, is_reverse: bool
 ) -> Iterator[Firing]:
@@ -181,6 +188,7 @@ __all__ = [
     "Firing",
     "check_schedule",
     "check_steps",
+    "ignores_zone",
     "interval_s",
     "is_interval",
     "missed_firings",

@@ -15,5 +15,6 @@ members must have its writes and files.
 - `restricted_members` is the service that such members need, and `profile_copies` tells them of the
   other machines' workers.
 - `recover` uses the recovery code to replace the founder, if its key is lost or stolen.
-- `upgrade` lists the members' versions, and how each is incompatible with this node's.
+- `upgrade` lists the members' versions, and how each is incompatible with this node's. It also
+  names those of the `upgrade_steps` for which `upgrade_evidence` finds a reason in the data.
 """

@@ -36,6 +36,11 @@ def drifting_goals(context: Context) -> Iterator[Found]:
         yield from (Found(wait, f"{wait['code']} {id_text(goal)}") for wait in waits if wait)
 
 
+def deviating_goals(context: Context) -> list[WorknodeId]:
+    """Return the open goals that have left their plan without a person's consent."""
+    return [it for it in context.node.tasks.goals()[:GOALS_MAX] if _deviating(context, it)]
+
+
 def _name(context: Context, goal: WorknodeId) -> str:
     replica = context.node.replica
     return f"the goal {short_id(replica, goal)} {title_of(replica, goal)!r:.80}"
