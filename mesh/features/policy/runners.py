@@ -27,7 +27,7 @@ from mesh.worknode.state.record import CLAIMABLE, CONTAINERS
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """Raise if a runner's *writes* change a visible field of other work. Adds no writes."""
     replica = context.node.replica
-    if not replica.entry_store.ledger.links.has_runners or not _is_runner(context):
+    if not replica.entry_store.ledger.links.has_runners or not is_runner(context):
         return ()
     own = {it.node for it in writes if isinstance(it, ClaimTask)}
     for write in writes:
@@ -45,7 +45,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     return ()
 
 
-def _is_runner(context: Context) -> bool:
+def is_runner(context: Context) -> bool:
     node = context.node
     grants = node.replica.writer.session_grants.candidates(session_id(context.session), node.now())
     return bool(grants) and all(grant.runs_only for grant in grants)

@@ -15,7 +15,7 @@ from mesh.core.workers import ClaimState
 from mesh.core.writes import ReleaseTask, Write
 from mesh.features.agents.claim_views import writer_for
 from mesh.features.agents.run_ends import end_writes
-from mesh.features.policy.runners import _is_runner
+from mesh.features.policy.runners import is_runner
 from mesh.features.runs.messages import lock_of, mailboxes_of
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.outcomes.renewal import has_recovered
@@ -116,7 +116,7 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
         must_wait = not is_due and _is_callers(line, args)
         may_renew = args["renew_retries"] and must_wait and claim is ClaimState.HELD
         # The same write would undo a cancellation, so a runner may not make it.
-        renews = may_renew and has_recovered(replica, task, line) and not _is_runner(context)
+        renews = may_renew and has_recovered(replica, task, line) and not is_runner(context)
         wanted = Suspension(until_ms, args["receiving"]) if must_wait else None
         writes += _writes_for(context, task, wanted, renews=renews)
     if claim is ClaimState.HELD:
