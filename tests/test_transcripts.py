@@ -20,7 +20,6 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
         "look-after-a-node",
         "resume-and-approve",
         "run-a-batch",
-        "run-across-regions",
         "run-on-three-hosts",
         "serve-many-customers",
         "steal-work",
@@ -29,6 +28,10 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
 )
 def test_the_guide_prints_what_it_shows(name, tmp_path):
     follow(manual.page(f"guides/{name}.md"), tmp_path)
+
+
+def test_the_swarm_across_regions_prints_what_its_guide_shows(tmp_path):
+    follow(manual.page("guides/run-across-regions.md"), tmp_path)
 
 
 def test_the_payments_print_what_their_guide_shows(tmp_path):
