@@ -25,6 +25,8 @@ def note(file, line):
 async def call(task):
     note("calls", task.id)
     await asyncio.sleep(1)
+    if PLAN["budget"]:
+        await task.spend(cost=1, last=True)
 
 
 async def run_batch(m, swarm):
@@ -50,6 +52,8 @@ async def main():
     began_s = time.monotonic()
     async with mesh.join(ticket, **options) if ticket else mesh.init(**options) as m:
         swarm = await m.create("Rows", kind="swarm", key="rows")
+        if PLAN["budget"] and not ticket:
+            await m.set_budget(swarm, cost=PLAN["budget"])
         if not ticket:
             note("ticket", await m.invite(reusable=True, ephemeral=True, role="worker"))
         note("joined", time.monotonic() - began_s)

@@ -26,6 +26,9 @@ from tests.released.release import LATEST, release_source
 _MEMBER = Path(__file__).with_name("fleet_member.py")
 _REPOSITORY = _MEMBER.parents[2]
 _WAIT_S_MAX = 600
+#: A budget has stopped the batch once no call has begun for this long.
+_STOPPED_S = 30
+_JOBS = 4
 
 
 def _arguments() -> argparse.Namespace:
@@ -33,6 +36,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, default=24)
     parser.add_argument("--rows", type=int, default=600)
     parser.add_argument("--singles", type=int, default=0, help="tasks that then come one by one")
+    parser.add_argument("--budget", type=int, default=0, help="a hard budget for this many calls")
     parser.add_argument("--port", type=int, default=7_399, help="the hub's, on 127.0.0.1")
     parser.add_argument("--lan", action="store_true", help="workers can dial each other")
     parser.add_argument("--relay", action="store_true", help="all meet through a `mesh relay`")
@@ -74,6 +78,7 @@ class Processes:
             "relay": self.relay_url,
             "serves": number > 0 or not arguments.restart,
             "singles": arguments.singles,
+            "budget": arguments.budget,
             "rows": arguments.rows if number == int(arguments.restart) else 0,
         }
         is_released = number >= arguments.nodes - arguments.released
@@ -117,6 +122,18 @@ class Processes:
         return Counter(json.loads(line)["reason"] for line in lines)
 
 
+def _judge_budget(processes: Processes) -> None:
+    arguments = processes.arguments
+    processes.wait_for("calls", arguments.budget // 2)
+    calls: list[str] = []
+    while (latest := processes.lines("calls")) != calls:
+        calls = latest
+        time.sleep(_STOPPED_S)
+    bound = arguments.budget + _JOBS * arguments.nodes
+    print(f"{len(calls)} calls for {len(set(calls))} tasks; load {os.getloadavg()[0]:.0f}")
+    print(f"the budget is {arguments.budget} calls, and with one more for each job {bound}")
+
+
 def _measure(processes: Processes) -> None:
     arguments = processes.arguments
     processes.start(0)
@@ -141,6 +158,9 @@ def _measure(processes: Processes) -> None:
         processes.wait_for("calls", arguments.rows // 3)
         processes.kill(0)
         processes.start(0)
+    if 0 < arguments.budget < arguments.rows:
+        _judge_budget(processes)
+        return
     processes.wait_for("done", 1)
     cpu_ms = 1000 * (processes.cpu_s() - before_s) / arguments.rows / arguments.nodes
     calls = processes.lines("calls")
