@@ -68,7 +68,11 @@ def test_the_node_takes_the_progress_and_costs_of_machines_that_share_its_backlo
 @pytest.mark.timeout(600)
 def test_the_cost_of_a_replica_is_measured_for_each_variant(tmp_path):
     aged = aged_home(tmp_path, CURRENT, "kilobyte", 20, recorded=4)
-    costs = compare(aged, Load(machines=3, seconds=10, slow=0.4, agents=100), tmp_path)
+    costs = compare(
+        dict.fromkeys((CURRENT, LATEST), aged),
+        Load(machines=3, seconds=10, slow=0.4, agents=100),
+        tmp_path,
+    )
     assert len(costs) == 2
     for cost in costs.values():
         # Four machines, including the node's, complete 67 tasks in that time.

@@ -51,10 +51,11 @@ def record(version: str, mode: str, tasks: int) -> Recording:
     Run a worker at the pace of one machine of the reference load, and return what it wrote.
 
     The pace matters for whatever a node writes by the clock. The other nodes confirm copies.
+    The node holds, as in a large mesh, but no other node is ever the arbiter of its claims.
     """
     pause_s, jobs = TASK_S / AGENTS, min(MODES[mode].recorded_jobs, tasks)
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        with linked(Path(folder), COPIES, version) as nodes:
+        with linked(Path(folder), COPIES, version, holds=True) as nodes:
             origin = nodes[0]
             project, ends = Project(origin, Path(folder, "project"), mode, is_recorded=True), []
             if mode in PYTHON_MODES:

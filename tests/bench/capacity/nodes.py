@@ -35,6 +35,8 @@ from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
 from tests.released.release import release_environment
 
 CURRENT: Final = "current"
+#: `mesh.node.holding.VARIABLE`. The last release imports this module too, and ignores the variable.
+_ALWAYS_HOLD: Final = "MESH_ALWAYS_HOLD"
 _WAIT_S_MAX: Final = 1_200
 #: A process that uses less of a core than this is idle.
 _IDLE_SHARE: Final = 0.05
@@ -111,9 +113,16 @@ class Node:
     started_s: float
 
     def __init__(
-        self, home: Path, version: str = CURRENT, program: Sequence[str] = ("-m", "cli")
+        self,
+        home: Path,
+        version: str = CURRENT,
+        program: Sequence[str] = ("-m", "cli"),
+        *,
+        holds: bool = False,
     ) -> None:
         self.home, self.version, self._environment = home, version, environment(version)
+        if holds:
+            self._environment[_ALWAYS_HOLD] = "1"
         self._command = [sys.executable, *program, "--home", str(home)]
         self._asking = threading.Lock()
 
@@ -186,9 +195,13 @@ class Node:
 
 
 @contextmanager
-def linked(folder: Path, count: int, version: str = CURRENT) -> Iterator[list[Node]]:
-    """Run a new mesh of *count* nodes."""
-    founder, *others = nodes = [Node(folder / f"node-{n}", version) for n in range(count)]
+def linked(
+    folder: Path, count: int, version: str = CURRENT, *, holds: bool = False
+) -> Iterator[list[Node]]:
+    """Run a new mesh of *count* nodes. With *holds*, they write as in a large and busy one."""
+    founder, *others = nodes = [
+        Node(folder / f"node-{n}", version, holds=holds) for n in range(count)
+    ]
     founder.run("init", "--name", "bench")
     with ExitStack() as stack:
         stack.enter_context(founder.running())

@@ -1,7 +1,7 @@
 """
 Measure a replica's CPU time per task at the pace of 10,000 agents, beside the last release.
 
-Both versions get the same home and the same load of `tests.bench.capacity`. Each runs the whole
+Each version gets the load of `tests.bench.capacity` as its own workers write it. It runs the whole
 daemon on a clock that follows its own CPU time, and they take turns on the processor, so the
 machine may be busy. The time includes the last snapshot, and leaves out what an idle node uses
 after the load. Deferred work has two columns of its own: a first search, and the following minute.
@@ -55,12 +55,16 @@ VARIANTS: Final = {LATEST: Variant(LATEST), CURRENT: Variant()}
 
 
 def compare(
-    aged: AgedHome, load: Load, folder: Path, variants: Mapping[str, Variant] = VARIANTS
+    homes: Mapping[str, AgedHome],
+    load: Load,
+    folder: Path,
+    variants: Mapping[str, Variant] = VARIANTS,
 ) -> dict[str, Cost]:
-    """Return the cost of each variant. They run in turns."""
+    """Return the cost of each variant, given a home for each version. They run in turns."""
     processes = {}
     with ExitStack() as stack:
         for number, (name, variant) in enumerate(variants.items()):
+            aged = homes[variant.version]
             home = evolve(aged, path=shutil.copytree(aged.path, folder / f"home-{number}"))
             (job := folder / f"{number}.pickle").write_bytes(pickle.dumps((home, load)))
             command = [variant.python, "-m", "tests.bench.replica_cost.clock", str(job)]
@@ -114,8 +118,9 @@ def main(arguments: Sequence[str]) -> None:
     variants = VARIANTS | {path: Variant(python=path) for path in options.python}
     for mode in options.modes:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-            aged = aged_home(options.keep or Path(folder), CURRENT, mode, _AGED_TASKS)
-            costs = compare(aged, load, Path(folder), variants)
+            kept = options.keep or Path(folder)
+            homes = {it: aged_home(kept, it, mode, _AGED_TASKS) for it in VARIANTS}
+            costs = compare(homes, load, Path(folder), variants)
         for name, cost in costs.items() if options.profile else ():
             print(f"{name}, {mode}:", *cost.profile, sep="\n", file=sys.stderr)
         rows += [_row(f"{name}, {mode}", cost, costs[LATEST]) for name, cost in costs.items()]
