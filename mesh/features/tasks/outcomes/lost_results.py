@@ -4,7 +4,8 @@ Done tasks that have built on a result which a revocation has made invalid.
 Such a task's own writes are valid, so it stays done, with the other's result in its steps. No
 write says what a run has read. So a task counts if it was written while that result was the only
 one of its child, subtask or prerequisite, unless it was reopened after the revocation. Its own
-result is then in doubt in the same way.
+result is then in doubt in the same way. A write of a node that is sure to have known of the
+revocation does not count.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from typing import NamedTuple
 
 from capability.data_body import parse_op
 from capability.entry import LANE_DATA
-from capability.ids import WorknodeId
-from capability.ops import OP_RESULT, Result
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import OP_RESULT, Claim, Op, Result
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.node.node import Node
@@ -36,18 +37,21 @@ class Doubt(NamedTuple):
 
     Attributes:
         origin: The task whose result was revoked: *task* itself, or one on which it has built.
+        author: The member that has written the revoked result.
     """
 
     task: WorknodeId
     result_hlc: int
     origin: WorknodeId
     revoked_hlc: int
+    author: NodeKey
+    revoker: NodeKey
 
 
 def built_on(node: Node, entries: Collection[int]) -> list[WorknodeId]:
     """Return the done tasks that would be in doubt if the log entries *entries* became invalid."""
     revoked_hlc = node.replica.entry_store.clock.last + 1
-    seeds = [doubt for n in entries for doubt in _results_in(node, n, revoked_hlc)]
+    seeds = [doubt for n in entries for doubt in _results_in(node, n, revoked_hlc, node.node_key)]
     return list(_Walk(node, frozenset(entries)).doubted(seeds))
 
 
@@ -59,14 +63,19 @@ def doubted_tasks(node: Node) -> dict[WorknodeId, list[Doubt]]:
     return node.services.get(_Known).current(node)
 
 
-def _results_in(node: Node, n: int, revoked_hlc: int) -> Iterator[Doubt]:
+def _operations(node: Node, n: int) -> Iterator[Op]:
     entry_store = node.replica.entry_store
     data = entry_store.data_at(n) if entry_store.table.lanes[n] == LANE_DATA else None
-    for op in (parse_op(data, index) for index in range(len(data.ops))) if data else ():
-        is_result = op is not None and isinstance(op.payload, Result) and op.payload.ok
-        if op is not None and is_result and entry_store.store.exists(op.node):
-            task = address_of(entry_store.store, op.node)
-            yield Doubt(task, entry_store.table.hlcs[n], task, revoked_hlc)
+    return filter(None, (parse_op(data, it) for it in range(len(data.ops))) if data else ())
+
+
+def _results_in(node: Node, n: int, revoked_hlc: int, revoker: NodeKey) -> Iterator[Doubt]:
+    store = node.replica.store
+    table = node.replica.table
+    for op in _operations(node, n):
+        if isinstance(op.payload, Result) and op.payload.ok and store.exists(op.node):
+            task = address_of(store, op.node)
+            yield Doubt(task, table.hlcs[n], task, revoked_hlc, table.authors[n], revoker)
 
 
 @define(eq=False)
@@ -75,7 +84,7 @@ class _Walk:
     Follows doubts from task to task, as if the entries *lost* were invalid.
 
     Attributes:
-        writes: For each task that was looked at, the timestamps of its valid entries.
+        writes: For each task that was looked at, the numbers of its valid entries.
     """
 
     node: Node
@@ -114,7 +123,10 @@ class _Walk:
         """Yield a doubt for each result of *user* that may have built on the result *used*."""
         later = (hlc for hlc in self._results(used.task) if hlc > used.result_hlc)
         replaced_hlc = min(later, default=math.inf)
-        writes = self._writes(user)
+        table = self.node.replica.table
+        informed = self._informed(used, user) if used.task == used.origin else {}
+        stamped = ((table.authors[n], table.hlcs[n]) for n in self._writes(user))
+        writes = [hlc for author, hlc in stamped if hlc < informed.get(author, math.inf)]
         steps = self.node.replica.store.worknodes[user].steps
         changes = sorted(it.hlc for it in steps if is_status_change(it) and it.value == "pending")
         previous = began = 0
@@ -126,12 +138,33 @@ class _Walk:
             if began < used.revoked_hlc and any(since < hlc <= until for hlc in writes):
                 yield used._replace(task=user, result_hlc=result_hlc)
 
+    def _informed(self, used: Doubt, user: WorknodeId) -> dict[NodeKey, int]:
+        """
+        Return since when some nodes have surely lacked the revoked result *used*.
+
+        A node that repeats the number of an earlier claim of the same author has lost that too.
+        """
+        replica = self.node.replica
+        table = replica.table
+        lost = [
+            op.payload.attempt
+            for n in replica.entry_store.touching(user)
+            if table.authors[n] == used.author and table.hlcs[n] < used.result_hlc
+            for op in _operations(self.node, n)
+            if op.node == user and isinstance(op.payload, Claim)
+        ]
+        since = {used.revoker: used.revoked_hlc}
+        for (author, attempt), claim in replica.store.task_state(user).claims.items():
+            if claim.hlc > used.revoked_hlc and attempt in lost:
+                since[author] = min(claim.hlc, since.get(author, claim.hlc))
+        return since
+
     def _writes(self, task: WorknodeId) -> list[int]:
         if task not in self.writes:
             entry_store = self.node.replica.entry_store
             table = entry_store.table
             valid = filter(table.should_apply, entry_store.touching(task))
-            self.writes[task] = [table.hlcs[n] for n in valid if n not in self.lost]
+            self.writes[task] = [n for n in valid if n not in self.lost]
         return self.writes[task]
 
 
@@ -170,4 +203,4 @@ def _revoked_results(node: Node) -> Iterator[Doubt]:
         copied = copied_entries(entry_store, author, voided)
         for n, cut in voided:
             if n not in copied:
-                yield from _results_in(node, n, cut.header.hlc)
+                yield from _results_in(node, n, cut.header.hlc, cut.header.author)

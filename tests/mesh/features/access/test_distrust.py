@@ -96,6 +96,24 @@ def test_what_has_built_on_a_revoked_result_needs_a_person_until_it_is_redone_or
         assert in_doubt(owner) == {issue.title}
 
 
+@pytest.mark.parametrize("successor", ["owner", "branch"])
+def test_a_parent_that_is_redone_with_its_revoked_children_is_in_no_doubt(successor):
+    def write(task):
+        return "text" if task.input else task.map("sections", [1, 2], under="/Articles")
+
+    with mesh_of(rent="worker", branch="worker") as (cluster, owner, _, _):
+        article = owner.create("article", under=owner.create("Articles", kind="swarm"))
+        cluster.start("rent", lambda m: m.serve(write, under="/Articles"))
+        owner.result(article)
+        cluster.kill("rent")
+        owner.ask("revoke", who="rent", since="1h", yes=True)
+        cluster.converge()
+        cluster.start(successor, lambda m: m.serve(write, under="/Articles"))
+
+        assert owner.result(article) == ["text", "text"]
+        assert not in_doubt(owner)
+
+
 @pytest.mark.parametrize("other_scope", ["/Shop", "/Wiki"])
 def test_an_offline_write_is_written_again_under_another_grant_or_else_named(other_scope, caplog):
     with mesh_of(lead="coordinator", laptop="validator") as (cluster, owner, lead, laptop):
