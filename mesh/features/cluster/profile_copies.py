@@ -12,7 +12,7 @@ a divided profile (`node_profile.is_divided`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -31,6 +31,7 @@ from mesh.features.budgets.budget_shares import is_near
 from mesh.features.landing import presence
 from mesh.features.runs import paused_workers, published_workers, takers
 from mesh.features.runs.groups import swarm_in
+from mesh.features.runs.published_workers import ListedWorker
 from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -38,20 +39,23 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.replica.rights import may_read, reads_all, would_be_valid
 from mesh.replica.transient import permanent_members
+from mesh.storage.worker_status import WorkerStatus
 from mesh.worknode.items.resolve import resolve
 from mesh.worknode.lifecycle.gates import lineage
 from mesh.worknode.syntax.text import Json, from_json, id_bytes, id_text, to_json
 from mesh.worknode.system import node_profile
 from mesh.worknode.system.folders import folder_named, folder_writes, is_created_in
 from mesh.worknode.system.node_profile import (
+    LOOPS,
     MOVED,
     NO_SESSION,
     PARTS,
+    PAUSED,
     is_divided,
     own_scope,
     record_id,
 )
-from mesh.worknode.system.profile_copies import BLOCKED, COMPLETE, FOLDER, copy_name
+from mesh.worknode.system.profile_copies import BLOCKED, COMPLETE, FOLDER, copy_name, joined
 
 #: A copy also depends on the tree, so it is made again this often although the profile is the same.
 _STALE_MS: Final = 60_000
@@ -77,7 +81,7 @@ class _Copy:
     def _has(self, item: WorknodeId | None) -> bool:
         return item is not None and is_within(self.node.replica.store, item, self.subtree)
 
-    def _is_served_from(self, under: WorknodeId | None) -> bool:
+    def is_served_from(self, under: WorknodeId | None) -> bool:
         """Whether a worker of the member that serves *under* may take tasks of the subtree."""
         replica = self.node.replica
         if under is None or not (self._has(under) or under in lineage(replica.store, self.subtree)):
@@ -94,11 +98,11 @@ class _Copy:
 
     def shares(self, _: str) -> dict[str, Json] | None:
         workers = node_profile.published_workers(self.node.replica.store, self.member).items()
-        return {name: id_text(it) for name, it in workers if self._is_served_from(it)} or None
+        return {name: id_text(it) for name, it in workers if self.is_served_from(it)} or None
 
     def posts(self, _: str) -> Json:
         posts = node_profile.published_posts(self.node.replica.store, self.member)
-        return [post.row() for post in posts if self._is_served_from(post.subtree)] or None
+        return [post.row() for post in posts if self.is_served_from(post.subtree)] or None
 
     def followers(self, name: str) -> Json:
         workers = self.shares(node_profile.WORKERS) or {}
@@ -118,36 +122,38 @@ class _Copy:
             with suppress(MeshError):
                 under = resolve(replica, str(row.get("under") or "/"))
                 is_foreign = linked and row.get("repository") not in (None, linked)
-                if self._is_served_from(under) and (self._has(under) or not is_foreign):
+                if self.is_served_from(under) and (self._has(under) or not is_foreign):
                     kept.append({**row, "under": id_text(under)})
         return kept
 
     def workers(self, _: str) -> Json:
         rows: list[Json] = []
         for worker in published_workers.published_by(self.node, self.member):
-            if self._is_served_from(worker.subtree):
+            if self.is_served_from(worker.subtree):
                 status = worker.status
                 steps = tuple(it for it in status.steps if self._has(id_bytes(it.task)))
-                groups = [it for it in status.paused_groups if self._is_served_from(swarm_in(it))]
+                groups = [it for it in status.paused_groups if self.is_served_from(swarm_in(it))]
                 status = status._replace(steps=steps, paused_groups=tuple(groups))
                 rows.append(published_workers.row_of(worker._replace(status=status)))
         return rows or None
 
-    def pauses(self, name: str) -> Json:
-        """A reason may quote the error of any task, so it is left out."""
-        reasons = self.whole(name)
+    def pauses(self, _: str) -> Json:
         workers = published_workers.published_by(self.node, self.member)
+        return self.pauses_of(it for it in workers if self.is_served_from(it.subtree))
+
+    def pauses_of(self, workers: Iterable[ListedWorker]) -> Json:
+        """A reason may quote the error of any task, so it is left out."""
+        reasons = self.whole(PAUSED)
         names = {it: it for it in reasons} if isinstance(reasons, dict) else {}
-        serving = [(it.process, it.number) for it in workers if self._is_served_from(it.subtree)]
-        paused = filter(None, (paused_workers.reason_of(it, names) for it in serving))
-        return dict.fromkeys(paused, "its machine says why") or None
+        paused = (paused_workers.reason_of((it.process, it.number), names) for it in workers)
+        return dict.fromkeys(filter(None, paused), "its machine says why") or None
 
     def landers(self, name: str) -> Json:
         linked = self._repository()
         kept: list[Json] = []
         for row in self._rows(name):
             match row:
-                case [repository, _, _, str(text), *_] if self._is_served_from(id_bytes(text)):
+                case [repository, _, _, str(text), *_] if self.is_served_from(id_bytes(text)):
                     if repository == linked or self._has(id_bytes(text)):
                         kept.append(row)
         return kept or None
@@ -211,12 +217,30 @@ async def update_parts(node: Node) -> None:
         values = {it: _FIELDS[it](copy, it) if it in _FIELDS else None for it in store.undivided}
         record = record_id(store, scope, node.node_key, NO_SESSION)
         if scope == own:
+            values |= _of_stranded_workers(node, (own, *others), values)
             # Without a mark, a part could be taken for the profile.
             moved = store.value(record, NS_SELF, MOVED) or node.now().wall_ms
             values |= {PARTS: [*map(id_text, others)], MOVED: to_json(moved)}
         if writes := _changes(node, record, NS_SELF, values):
             await node.submit([*record_writes(node, scope), *writes])
             await node.settled()
+
+
+def _of_stranded_workers(
+    node: Node, subtrees: Sequence[WorknodeId], values: dict[str, Json]
+) -> dict[str, Json]:
+    """Add to *values* the workers that serve none of *subtrees*, with their bare ids alone."""
+    copies = [_Copy(node, node.node_key, it) for it in subtrees]
+    stranded = [
+        worker._replace(status=WorkerStatus(jobs=worker.status.jobs))
+        for worker in published_workers.published_by(node, node.node_key)
+        if not any(copy.is_served_from(worker.subtree) for copy in copies)
+    ]
+    more = {
+        LOOPS: [*map(published_workers.row_of, stranded)],
+        PAUSED: copies[0].pauses_of(stranded),
+    }
+    return {name: joined(values[name], it) for name, it in more.items() if it and name in values}
 
 
 def _restricted_subtrees(node: Node) -> list[WorknodeId]:
