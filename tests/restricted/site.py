@@ -55,6 +55,14 @@ class Site:
         self.sleep(20)
 
 
+def join(cluster, name, ticket):
+    cluster._regions[name] = ""
+    cluster._join(name, ticket)
+    cluster._rewire()
+    cluster.converge()
+    return cluster.connect(name)
+
+
 @contextmanager
 def open_site(role="worker"):
     with Cluster({"office": "eu"}, virtual=True) as cluster, ExitStack() as stack:

@@ -6,8 +6,7 @@ Each case follows a public report about another program that encrypts for a chan
 
 import pytest
 
-from tests.restricted.site import INTERNAL, PUBLIC
-from tests.restricted.test_invitations import join
+from tests.restricted.site import INTERNAL, PUBLIC, join
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 

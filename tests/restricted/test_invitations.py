@@ -17,7 +17,7 @@ from mesh.node.setup import read_ticket
 from mesh.storage import Home
 from mesh.testing import Cluster
 from tests.mesh.features.members import mesh_of
-from tests.restricted.site import open_site
+from tests.restricted.site import join, open_site
 
 pytestmark = pytest.mark.full
 
@@ -46,14 +46,6 @@ def sees(m, item):
     except mesh.NotFound:
         return False
     return True
-
-
-def join(cluster, name, ticket):
-    cluster._regions[name] = ""
-    cluster._join(name, ticket)
-    cluster._rewire()
-    cluster.converge()
-    return cluster.connect(name)
 
 
 def test_the_first_invitation_converts_and_says_what_the_member_sees(plain):

@@ -86,15 +86,20 @@ class Restricted(Feature):
     def _give_task(self, number):
         self.world.create({"key": f"G{number}", "program": self.settings["programs"][number]})
 
+    def _can_grant(self):
+        """A founder that has been restored writes nothing until it has heard from its peers."""
+        world = self.world
+        return world.is_awake(FOUNDER) and not world.founder.ask("status")["blocked"]
+
     def grant_again(self, _):
-        if self.world.is_awake(FOUNDER) and self._fault is not None:
+        if self._can_grant() and self._fault is not None:
             self._grant()
             self.world.note("healed", id=self._fault)
             self._give_task(1)
             self._fault = None
 
     def revoke_guest(self, _):
-        if self.world.is_awake(FOUNDER) and not self._is_revoked:
+        if self._can_grant() and not self._is_revoked:
             self._fault = self._fault or self.world.note_fault("revoke", hosts=[GUEST])
             self.world.founder.ask("revoke", who=GUEST, yes=True)
             self._is_revoked = True
