@@ -148,7 +148,9 @@ class Bundle:
             ),
             *(sizes[at], b""),
         )
-        return Entry(b"", header, b"", b"", bodies[self._ends[at] : self._ends[at + 1]])
+        body = bodies[self._ends[at] : self._ends[at + 1]]
+        # Only this mark tells that a pruning has encrypted the body of a plain entry.
+        return Entry(b"", header, b"", b"", body, is_blanked=at in self._signed)
 
     def entries(self) -> list[Entry]:
         """
