@@ -6,12 +6,14 @@ import anyio
 import pytest
 
 import mesh
-from tests.restricted.site import INTERNAL, PUBLIC, open_site
+from tests.restricted.site import INTERNAL, open_site
 
 
 @pytest.mark.full
-def test_a_revoked_machines_task_starts_again_only_after_its_run_has_stopped(site):
-    site.office.set_majority(PUBLIC, ["office"])
+@pytest.mark.parametrize("end", ["revocation", "expiry"])
+def test_its_task_starts_again_only_after_its_run_has_stopped(site, end):
+    site.office.set_majority(INTERNAL, ["office"])
+    site.grant(INTERNAL, ttl="30s")
     seen = []
 
     def program(name):
@@ -27,18 +29,19 @@ def test_a_revoked_machines_task_starts_again_only_after_its_run_has_stopped(sit
 
         async def serve(m):
             with suppress(mesh.MeshError):
-                await m.serve(handle, under=PUBLIC)
+                await m.serve(handle, under=INTERNAL)
 
         return serve
 
-    site.office.create("Page", under=PUBLIC)
+    site.office.create("Page", under=INTERNAL)
     site.cluster.converge()
     site.cluster.start("rent", program("rent"))
     site.until(lambda: seen)
     site.cluster.start("office", program("office"))
     site.sleep(2)
 
-    site.office.ask("revoke", who="rent", yes=True)
+    if end == "revocation":
+        site.office.ask("revoke", who="rent", yes=True)
 
     site.until(lambda: "office starts" in seen)
     assert seen == ["rent starts", "rent stops", "office starts"]

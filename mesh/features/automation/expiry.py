@@ -13,7 +13,7 @@ from typing import Final
 
 from capability.ids import WorknodeId, session_id
 from capability.limits import NEVER_MS
-from capability.ops import MODE_CONSENSUS
+from capability.ops import MODE_CONSENSUS, NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.cells import dot_entry
 from crdt.classes import define, field
@@ -34,7 +34,7 @@ from mesh.operations.tokens import Token
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.state.change_feed import ChangeFeed
 from mesh.worknode.state.store import STATUS
-from mesh.worknode.syntax.text import id_text
+from mesh.worknode.syntax.text import id_text, instant_value
 lazy from mesh.features.automation.triggers import all_triggers
 lazy from mesh.features.splits.majority import standing_for
 lazy from mesh.worknode.lifecycle.writer import HistoryWriter
@@ -187,6 +187,10 @@ async def _release(node: Node, task_id: WorknodeId, cause: str) -> None:
     if creation is not None and creation[1].mode == MODE_CONSENSUS:
         # The outcome of an exclusive task is unknown now, so a person decides whether to rerun it.
         writes += HistoryWriter(node.replica.store, node.node_key, task_id).marked("blocked")
+    elif task_id in node.tasks.claims_of(node.node_key) and standing_for(node, task_id):
+        # The run hears of the release no sooner than the other machines do.
+        stopped = instant_value(node.now().wall_ms + STOPPED_MS)
+        writes.append(SetRegister(task_id, NS_PLAIN, "not_before", stopped))
     # Another node's claim is left to a member that has the permission APPROVE.
     with suppress(Denied, Conflict):
         await node.submit(writes)
