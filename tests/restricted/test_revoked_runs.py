@@ -63,3 +63,27 @@ def test_no_run_begins_in_the_last_seconds_of_a_grant(role):
         site.sleep(40)
 
     assert started == ["Page"]
+
+
+@pytest.mark.full
+def test_with_a_new_grant_it_starts_no_task_before_it_can_read_what_became_of_that(site):
+    started = []
+    site.cluster.invite("branch")
+    site.grant(INTERNAL, ttl="10s")
+    task = site.office.create("Page", under=INTERNAL)
+    site.cluster.converge()
+    site.cluster.partition("office")
+    site.sleep(30)
+    with site.cluster.connect("branch") as branch:
+        branch.serve(lambda _: started.append("branch"), under=INTERNAL, until_empty=True)
+    site.cluster.start("rent", lambda m: m.serve(lambda _: started.append("rent"), under="/Wiki"))
+    site.sleep(5)
+    # The office knows nothing of the key that the branch has begun meanwhile.
+    site.office.ask("grant", who="rent", on=INTERNAL, role="worker")
+    site.cluster.kill("branch")
+    site.cluster.heal()
+    site.sleep(30)
+    site.cluster.restart("branch")
+
+    site.until(lambda: site.rent.show(task).stage == "done")
+    assert started == ["branch"]

@@ -66,6 +66,9 @@ UNLINKED: Final = Obstacle(
 WITHOUT_COPIES: Final = Obstacle(
     WaitReason.REFERRAL, "waits until a full reader has told this machine of the others' shares"
 )
+_WITHOUT_KEY: Final = Obstacle(
+    WaitReason.REFERRAL, "waits until a full reader has given this machine a key that it lacks"
+)
 #: A field of a restricted member's profile: it hears full readers, but has no link to one.
 LACKS_READER: Final = "_lacks_reader"
 LINK_HINT: Final = "connect that machine to a member that reads everything: mesh up --peer ADDRESS"
@@ -282,6 +285,9 @@ def referral_obstacle(context: Context, task: WorknodeId) -> Obstacle | None:
     node = context.node
     if reads_all(node.replica, node.node_key, node.now().wall_ms):
         return None
+    if node.replica.key_wait(node.now().wall_ms):
+        # It has applied entries of which it could open only a part, so the task may be done.
+        return _WITHOUT_KEY
     if awaits_copies(node, task):
         return WITHOUT_COPIES
     decisions = node.services.get(Decisions)
