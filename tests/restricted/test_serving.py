@@ -136,6 +136,30 @@ def test_a_runner_waits_in_a_task_that_has_got_over_a_failure():
     assert refusals == []
 
 
+def test_a_runner_waits_for_the_host_of_a_once_step():
+    paid = []
+
+    @mesh.step(once=True)
+    def charge() -> None:
+        paid.append(time.time())
+
+    def handle(task):
+        time.sleep(5)
+        charge()
+
+    with open_site("runner") as site, noting_refusals() as refusals:
+        task = site.office.create("Page", under=PUBLIC)
+        site.cluster.start("rent", lambda m: m.serve(handle, under=PUBLIC))
+        site.sleep(2)
+        site.cluster.unlink("office", "rent")
+        site.sleep(30)
+        site.cluster.heal()
+        site.cluster.link("office", "rent")
+        site.office.result(task, 120)
+
+    assert (len(paid), refusals) == (1, [])
+
+
 def test_a_runner_leaves_a_task_that_edits_other_work():
     with open_site("runner") as site:
 

@@ -48,7 +48,8 @@ _FOLDER_KEYS: Final = frozenset({b"agents", b"alerts", b"events", b"messages", b
 _OF_RUNS: Final = re.compile(
     r"not_before|delivered|branch|commits"
     r"|_(delivered_attempts|result|change|awaits_commit|question|stop_marks|suspension"
-    r"|waiting_attempt|has_mapped|restarted|closing|continued_era)"
+    r"|waiting_attempt|has_mapped|restarted|closing|continued_era"
+    r"|once_wait|step_flag|of_several_runs)"
     r"|_(made|mapped|awaited|position|sent_to|runs_until):.*",
     re.DOTALL,
 )
