@@ -139,13 +139,13 @@ def test_a_runner_waits_in_a_task_that_has_got_over_a_failure():
 def test_a_runner_waits_for_the_host_of_a_once_step():
     paid = []
 
-    @mesh.step(once=True)
-    def charge() -> None:
+    @mesh.step(once=True, name="charge {order}")
+    def charge(order: int) -> None:
         paid.append(time.time())
 
     def handle(task):
         time.sleep(5)
-        charge()
+        charge(1)
 
     with open_site("runner") as site, noting_refusals() as refusals:
         task = site.office.create("Page", under=PUBLIC)
