@@ -30,6 +30,7 @@ Data:
 - `clock_blame`: whose clock is wrong, if the clocks of connected nodes differ.
 - `tariffs`: what decides the price of a model request.
 - `reflog`: which commits were made in a checkout, and which only arrived there.
+- `message_codec` and `message_fields`: how a peer message's class gives its encoding and limits.
 - `chunks`: the format in which a new member receives the log.
 - `compression` and `decoding`: zlib for the data that shrinks, and text that is not valid UTF-8.
 

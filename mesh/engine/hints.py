@@ -23,10 +23,9 @@ from mesh.core.effects import Effect, Persist
 from mesh.core.inputs import Address
 from mesh.core.ports import LogReader
 from mesh.core.records import PutMeta
-from mesh.engine.wire import read_address
 from mesh.gossip.limits import PEER_BYTES_MAX, TEXT_BYTES_MAX
 from mesh.gossip.membership import Membership
-from mesh.gossip.messages import EXT_DIALLED, EXT_FOUNDER, Hello
+from mesh.gossip.messages import EXT_DIALLED, EXT_FOUNDER, Hello, read_address
 
 META_DIALLED: Final = "dialled"
 #: How many dialled addresses are kept: enough for a public IPv4 and a public IPv6 address. More

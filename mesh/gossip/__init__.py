@@ -19,8 +19,8 @@ The parts of the three machines:
 - Membership: `targets` remembers the peers and addresses to dial. `undialable` paces the dials of
   members that are heard through others, but cannot be reached.
 - Broadcast: `tree` records whose entries a link pushes and whose it only announces. `announcements`
-  decides when to ask for an announced entry, and from which peer. `push_codec` encodes the
-  messages. `bursts` decides when a busy node gathers entries.
+  decides when to ask for an announced entry, and from which peer. `push_codec` encodes pushes
+  and announcements. `bursts` decides when a busy node gathers entries.
 - Comparing logs: `session` is the state of one link. `comparison` compares roots and then rows,
   which `exchange` merges.
 - Fetching: `ranges` assigns each wanted lane to one link, `pull` requests the entries, and `serve`

@@ -7,7 +7,7 @@ from mesh.core.limits import MESSAGE_BYTES_MAX, WINDOW_BYTES
 
 #: The first message on a link, from an unverified peer: a ticket's chain and some text.
 HELLO_BYTES_MAX: Final = 64 * 1024
-#: Short text of a hello or goodbye (software, region, name, reason), in UTF-8 bytes.
+#: Short text of a hello or goodbye (software, name, reason), in UTF-8 bytes.
 TEXT_BYTES_MAX: Final = 64
 REASON_BYTES_MAX: Final = 200
 #: A host name or address literal. Source: RFC 1035 §2.3.4, 253 visible characters.

@@ -1,50 +1,36 @@
 """
-Field encoding and validation of the messages that `Broadcast` uses.
+The compact forms of `Push` and `Have`, which are the most frequent messages.
 
-`mesh.engine.wire` has the tags and framing. Announcements are the most frequent message, so they
-are flat: three small integers per lane once its author has a number on the link.
+`mesh.engine.wire` has the tags and framing. An announcement is flat: three small integers per lane
+once its author has a number on the link.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
 from capability.errors import FormError
-from capability.form import array, ascending, binary, fixed, record, unsigned
+from capability.form import array, ascending, fixed, record, unsigned
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
-from capability.limits import AUTHORITY_SEQ_MAX, ENTRY_BYTES_MAX, INT_MAX
 from crdt.codec import Value
+from mesh.core.message_codec import codec_of
 from mesh.gossip.limits import (
-    ENTRIES_MAX,
-    GRAFTS_MAX,
     HAVE_AUTHORS_MAX,
     HAVES_MAX,
     HOPS_MAX,
-    PRUNES_MAX,
 )
-from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Prune, Push
+from mesh.gossip.messages import (
+    EncodedEntries,
+    Have,
+    HaveItem,
+    Push,
+    seq_max,
+)
 
 type Fields = tuple[Value, ...]
 
-
-def seq_max(lane: int) -> int:
-    """Return the highest seq allowed in *lane*."""
-    return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
-
-
-def read_lane(value: Value) -> int:
-    return unsigned(value, "lane", most=1)
-
-
-def read_flag(value: Value, what: str) -> bool:
-    if not isinstance(value, bool):
-        raise FormError(f"{what}: expected a bool in this message field, got {value!r:.80}")
-    return value
-
-
-def read_encoded(value: Value) -> tuple[bytes, ...]:
-    """Read a list of encoded entries, checking only their size."""
-    items = array(value, "entries", most=ENTRIES_MAX)
-    return tuple([binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items])
+_read_entries: Final = codec_of(EncodedEntries).read
 
 
 def write_push(push: Push) -> Fields:
@@ -54,9 +40,9 @@ def write_push(push: Push) -> Fields:
 
 def read_push(fields: Fields) -> Push:
     if len(fields) == 1:
-        return Push(read_encoded(fields[0]))
+        return Push(_read_entries(fields[0]))
     entries, hops = record(fields, 2, "push")
-    return Push(read_encoded(entries), unsigned(hops, "hops", least=1, most=HOPS_MAX))
+    return Push(_read_entries(entries), unsigned(hops, "hops", least=1, most=HOPS_MAX))
 
 
 def write_have(have: Have) -> Fields:
@@ -91,37 +77,3 @@ def _read_have_item(key: Value, seq: Value, hops: Value) -> HaveItem:
         unsigned(seq, "seq", least=1, most=seq_max(lane)),
         unsigned(hops, "hops", most=HOPS_MAX),
     )
-
-
-def write_graft(graft: Graft) -> Fields:
-    return (tuple((item.author, item.lane, item.after) for item in graft.missed),)
-
-
-def read_graft(fields: Fields) -> Graft:
-    (missed,) = record(fields, 1, "graft")
-    read = tuple(map(_read_graft_item, array(missed, "graft", least=1, most=GRAFTS_MAX)))
-    ascending(((item.author, item.lane) for item in read), "graft")
-    return Graft(read)
-
-
-def _read_graft_item(value: Value) -> GraftItem:
-    author, lane, after = record(value, 3, "missed")
-    number = read_lane(lane)
-    return GraftItem(
-        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
-        number,
-        unsigned(after, "after", most=seq_max(number)),
-    )
-
-
-def write_prune(prune: Prune) -> Fields:
-    return (prune.authors, prune.rest)
-
-
-def read_prune(fields: Fields) -> Prune:
-    authors, rest = record(fields, 2, "prune")
-    all_others = read_flag(rest, "rest")
-    keys = array(authors, "authors", least=0 if all_others else 1, most=PRUNES_MAX)
-    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in keys)
-    ascending(read, "authors")
-    return Prune(read, all_others)

@@ -9,14 +9,11 @@ inquiry's number, so one from before the restore is not accepted.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Annotated, Final
 
 from attrs import evolve
 
-from capability.entry import SignedHeader, decode_signed_header
-from capability.form import Value, array, fixed, record, unsigned
 from capability.ids import NodeKey
-from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from crdt.classes import define, field, frozen
 from crdt.codec import encode
 from mesh.core.bounded import put_newest
@@ -24,6 +21,8 @@ from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Now
 from mesh.core.limits import PEERS_MAX, SKEW_MS_MAX
+from mesh.core.message_codec import Size, codec_of
+from mesh.core.message_fields import EntryHeader, Signature
 from mesh.core.ports import Peer
 from mesh.replica.replica import Replica
 
@@ -41,8 +40,8 @@ class Inquiry:
 
     author: NodeKey
     number: int
-    members: tuple[NodeKey, ...]
-    signature: bytes = b""
+    members: Annotated[tuple[NodeKey, ...], Size(1, ASKED_MAX)]
+    signature: Signature = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
         return _INQUIRY_DOMAIN + mesh_id + encode((self.author, self.number, self.members))
@@ -55,44 +54,11 @@ class Heads:
     author: NodeKey
     asker: NodeKey
     number: int
-    heads: tuple[SignedHeader | None, ...]
-    signature: bytes = b""
+    heads: Annotated[tuple[EntryHeader | None, ...], Size(2, 2)]
+    signature: Signature = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
-        return _ANSWER_DOMAIN + mesh_id + encode(write_heads(self)[:-1])
-
-
-def read_inquiry(fields: tuple[Value, ...]) -> Inquiry:
-    """Decode the message's fields. Raises FormError."""
-    author, number, members, signature = record(fields, 4, "inquiry")
-    return Inquiry(
-        _key(author),
-        unsigned(number, "number"),
-        tuple(map(_key, array(members, "members", least=1, most=ASKED_MAX))),
-        fixed(signature, SIGNATURE_BYTES, "signature"),
-    )
-
-
-def write_heads(message: Heads) -> tuple[Value, ...]:
-    heads = tuple(None if head is None else head.value() for head in message.heads)
-    return message.author, message.asker, message.number, heads, message.signature
-
-
-def read_heads(fields: tuple[Value, ...]) -> Heads:
-    """Decode the message's fields. Raises FormError."""
-    author, asker, number, heads, signature = record(fields, 5, "heads")
-    pair = record(heads, 2, "heads")
-    return Heads(
-        _key(author),
-        _key(asker),
-        unsigned(number, "number"),
-        tuple(None if head is None else decode_signed_header(head) for head in pair),
-        fixed(signature, SIGNATURE_BYTES, "signature"),
-    )
-
-
-def _key(value: Value) -> NodeKey:
-    return NodeKey(fixed(value, PUBLIC_BYTES, "node key"))
+        return _ANSWER_DOMAIN + mesh_id + encode(codec_of(Heads).write(self)[:-1])
 
 
 @define

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final
 
-from attrs import astuple
-
-from capability.form import Value, array, ascending, fixed, record, unsigned
-from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
-from capability.keys import PUBLIC_BYTES
+from capability.form import Value, ascending, record, unsigned
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.inputs import RateCount
 from mesh.core.limits import PEERS_MAX
+from mesh.core.message_codec import Size, codec_of
 from mesh.swarm.clearances import RETRY_MS_MAX, Ruling, Verdict
 
 #: The most nodes on a question's path, including its asker. An estimate: twice the diameter of a
@@ -21,6 +19,8 @@ PATH_MAX: Final = 16
 #: The most rates in one question. If a task has more, the outermost ones are checked only against
 #: the asker's log. A guess.
 COUNTS_MAX: Final = 16
+
+type _Path = Annotated[tuple[NodeKey, ...], Size(1, PATH_MAX)]
 
 
 class Purpose(IntEnum):
@@ -37,7 +37,10 @@ class Purpose(IntEnum):
 class Askers:
     """These live nodes ask before they claim, and answer as arbiters. *nodes* is sorted."""
 
-    nodes: tuple[NodeKey, ...]
+    nodes: Annotated[tuple[NodeKey, ...], Size(1, PEERS_MAX)]
+
+    def check_form(self) -> None:
+        ascending(self.nodes, "askers")
 
 
 @frozen
@@ -50,73 +53,24 @@ class Question:
     """
 
     arbiter: NodeKey
-    path: tuple[NodeKey, ...]
+    path: _Path
     number: int
     purpose: Purpose
     task: WorknodeId
     attempt: int = 0
-    counts: tuple[RateCount, ...] = ()
+    counts: Annotated[tuple[RateCount, ...], Size(most=COUNTS_MAX)] = ()
 
 
 @frozen
 class Answer:
     """The answer to question *number*. *path* has the nodes still to visit, the asker first."""
 
-    path: tuple[NodeKey, ...]
+    path: _Path
     number: int
     ruling: Ruling
 
 
 Message = Askers | Question | Answer
-
-
-def _node(value: Value) -> NodeKey:
-    return NodeKey(fixed(value, PUBLIC_BYTES, "node"))
-
-
-def _item(value: Value) -> WorknodeId:
-    return WorknodeId(fixed(value, WORKNODE_BYTES, "item"))
-
-
-def _path(value: Value) -> tuple[NodeKey, ...]:
-    return tuple(map(_node, array(value, "path", least=1, most=PATH_MAX)))
-
-
-def _count(value: Value) -> RateCount:
-    subtree, starts_max, period_ms, started = record(value, 4, "rate")
-    return RateCount(
-        _item(subtree),
-        unsigned(starts_max, "starts", least=1),
-        unsigned(period_ms, "period", least=1),
-        unsigned(started, "started"),
-    )
-
-
-def read_askers(fields: tuple[Value, ...]) -> Askers:
-    """Decode the message's fields. Raises FormError."""
-    (listed,) = record(fields, 1, "askers")
-    nodes = tuple(map(_node, array(listed, "askers", least=1, most=PEERS_MAX)))
-    ascending(nodes, "askers")
-    return Askers(nodes)
-
-
-def write_question(it: Question) -> tuple[Value, ...]:
-    counts = tuple(map(astuple, it.counts))
-    return it.arbiter, it.path, it.number, int(it.purpose), it.task, it.attempt, counts
-
-
-def read_question(fields: tuple[Value, ...]) -> Question:
-    """Decode the message's fields. Raises FormError."""
-    arbiter, path, number, purpose, task, attempt, counts = record(fields, 7, "question")
-    return Question(
-        _node(arbiter),
-        _path(path),
-        unsigned(number, "number"),
-        Purpose(unsigned(purpose, "purpose", most=max(Purpose))),
-        _item(task),
-        unsigned(attempt, "attempt"),
-        tuple(map(_count, array(counts, "rates", most=COUNTS_MAX))),
-    )
 
 
 def write_answer(it: Answer) -> tuple[Value, ...]:
@@ -131,4 +85,4 @@ def read_answer(fields: tuple[Value, ...]) -> Answer:
         unsigned(rate, "rate", most=COUNTS_MAX - 1),
         unsigned(retry_ms, "retry", most=RETRY_MS_MAX),
     )
-    return Answer(_path(path), unsigned(number, "number"), ruling)
+    return Answer(codec_of(_Path).read(path), unsigned(number, "number"), ruling)

@@ -14,14 +14,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final
 
-from capability.errors import FormError
-from capability.form import Value, array, fixed, record, unsigned
-from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Effect, Reply, Send
 from mesh.core.inputs import AwaitReferral, Decided, Now, Refer
+from mesh.core.message_codec import Size
 from mesh.core.ports import Peer
 
 #: The longest wait for a decision. A guess, as for a barrier.
@@ -73,7 +72,7 @@ class Referral:
     number: int
     purpose: Purpose
     reserves: bool
-    tasks: tuple[WorknodeId, ...]
+    tasks: Annotated[tuple[WorknodeId, ...], Size(1, TASKS_MAX)]
 
 
 @frozen
@@ -86,8 +85,8 @@ class Decision:
     """
 
     number: int
-    verdicts: tuple[Verdict, ...]
-    elsewhere: tuple[tuple[WorknodeId, int, int], ...] = ()
+    verdicts: Annotated[tuple[Verdict, ...], Size(1, TASKS_MAX)]
+    elsewhere: Annotated[tuple[tuple[WorknodeId, int, int], ...], Size(most=BUDGETS_MAX)] = ()
 
 
 @frozen
@@ -97,47 +96,6 @@ class Case:
     link: int
     asker: NodeKey
     referral: Referral
-
-
-def _item(value: Value) -> WorknodeId:
-    return WorknodeId(fixed(value, WORKNODE_BYTES, "item"))
-
-
-def write_referral(it: Referral) -> tuple[Value, ...]:
-    return it.number, int(it.purpose), it.reserves, it.tasks
-
-
-def read_referral(fields: tuple[Value, ...]) -> Referral:
-    """Decode the message's fields. Raises FormError."""
-    number, purpose, reserves, tasks = record(fields, 4, "referral")
-    if not isinstance(reserves, bool):
-        raise FormError(f"reserves is {reserves!r:.40}, and not a boolean")
-    return Referral(
-        unsigned(number, "number"),
-        Purpose(unsigned(purpose, "purpose", most=max(Purpose))),
-        reserves,
-        tuple(map(_item, array(tasks, "tasks", least=1, most=TASKS_MAX))),
-    )
-
-
-def write_decision(it: Decision) -> tuple[Value, ...]:
-    return it.number, tuple(map(int, it.verdicts)), it.elsewhere
-
-
-def read_decision(fields: tuple[Value, ...]) -> Decision:
-    """Decode the message's fields. Raises FormError."""
-    number, verdicts, elsewhere = record(fields, 3, "decision")
-    codes = array(verdicts, "verdicts", least=1, most=TASKS_MAX)
-    return Decision(
-        unsigned(number, "number"),
-        tuple(Verdict(unsigned(it, "verdict", most=max(Verdict))) for it in codes),
-        tuple(map(_read_use, array(elsewhere, "budgets", most=BUDGETS_MAX))),
-    )
-
-
-def _read_use(value: Value) -> tuple[WorknodeId, int, int]:
-    subtree, tokens, cost_micros = record(value, 3, "budget")
-    return _item(subtree), unsigned(tokens, "tokens"), unsigned(cost_micros, "cost")
 
 
 @frozen

@@ -18,15 +18,14 @@ Differs: Heartbeats are periodic, so no announcements are needed: a node that mi
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Final
+from typing import Annotated, Final
 
-from capability.errors import FormError
-from capability.form import Value, array, ascending, fixed, record
+from capability.form import ascending
 from capability.ids import NodeKey
-from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
 from mesh.core.bounded import drop_oldest
 from mesh.core.limits import ALL_PAIRS_MAX, PEERS_MAX
+from mesh.core.message_codec import Size
 
 #: Duplicates are collected for this long, in ms, so that one message prunes many. An estimate.
 GATHER_MS: Final = 1_000
@@ -41,7 +40,10 @@ class Relay:
     """
 
     wanted: bool
-    authors: tuple[NodeKey, ...]
+    authors: Annotated[tuple[NodeKey, ...], Size(1, PEERS_MAX)]
+
+    def check_form(self) -> None:
+        ascending(self.authors, "authors")
 
 
 @define
@@ -167,16 +169,3 @@ class Relays:
             if selected:
                 self.fallback.update(dict.fromkeys(selected, link))
                 yield link, Relay(wanted=False, authors=tuple(selected))
-
-
-def read_relay(fields: tuple[Value, ...]) -> Relay:
-    """Decode the message's fields. Raises FormError."""
-    wanted, authors = record(fields, 2, "relay")
-    if not isinstance(wanted, bool):
-        raise FormError(
-            f"malformed heartbeat relay request: wanted must be a boolean, got {wanted!r:.80}"
-        )
-    listed = array(authors, "authors", least=1, most=PEERS_MAX)
-    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in listed)
-    ascending(read, "authors")
-    return Relay(wanted, read)

@@ -19,7 +19,6 @@ from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.relays import read_relays, without_tokens
 from mesh.core.workers import is_job_session
-from mesh.engine.wire import read_address
 from mesh.features.access.reading import origin_path, restricted, subtrees_read_by
 from mesh.features.access.reusable_tickets import (
     TicketView,
@@ -42,6 +41,7 @@ from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.reporting.problems.majorities import MajorityView, majority_views
 from mesh.features.reporting.problems.undone_writes import undone_writes
 from mesh.features.tasks.managing.unattended import warn_of_lesser_role
+from mesh.gossip.messages import read_address
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import (
     DownArgs,
