@@ -1,12 +1,13 @@
 """What becomes of a machine's runs when its rights end."""
 
+from collections import Counter
 from contextlib import suppress
 
 import anyio
 import pytest
 
 import mesh
-from tests.restricted.site import INTERNAL, open_site
+from tests.restricted.site import INTERNAL, PUBLIC, open_site
 
 
 @pytest.mark.full
@@ -87,3 +88,30 @@ def test_with_a_new_grant_it_starts_no_task_before_it_can_read_what_became_of_th
 
     site.until(lambda: site.rent.show(task).stage == "done")
     assert started == ["branch"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_company", [True, False])
+def test_a_revocation_frees_its_share_once_no_other_side_counts_on_it(site, has_company):
+    started = Counter()
+
+    def serve(m):
+        with suppress(mesh.Denied):
+            m.serve(lambda task: started.update([task.id]), under=PUBLIC)
+
+    site.office.update(PUBLIC, set={"when_apart": "share"})
+    beyond = ["rent", "branch"] if has_company else ["rent"]
+    if has_company:
+        site.cluster.invite("branch")
+    for _ in range(16):
+        site.office.create("Page", under=PUBLIC, set={"not_before": "in 90 seconds"})
+    site.cluster.start(["office", *beyond], serve)
+    site.sleep(20)
+    site.cluster.partition("office", beyond)
+    site.sleep(30)
+    site.office.ask("revoke", who="rent", yes=True)
+    if not has_company:
+        site.cluster.kill("rent")
+    site.sleep(70)
+
+    assert [*started.values()] == [1] * 16
