@@ -56,7 +56,9 @@ async def test_the_last_release_and_this_one_take_turns_on_a_home(tmp_path):
         await zebras(mesh.anna)
         await mesh.close("anna")
         old = ReleasedMachine(tmp_path / "anna", LATEST)
-        old.ok("config", "set", "lazy_index", "true")
+        # Release 0.11.0 could write this setting, and no later one can.
+        with (tmp_path / "anna" / settings.FILE).open("a") as file:
+            file.write("lazy_index = true\n")
         assert {it["title"] for it in old.ok("search", "zebra")} == ZEBRAS
         old.ok("create", "old zebra")
         assert len(old.ok("search", "zebra")) == 4
