@@ -130,7 +130,7 @@ class Notifier:
         if not self._routes or node.replica.entry_store.is_behind:
             self._seen_s = {}
             return None
-        is_waiting = index_of(node).is_lagging
+        is_waiting = index_of(node).indexer.is_lagging
         context = Context(node, is_running=True)
         survey = await Survey.of(context, node.replica.store.root)
         needs = await notices.needs(context, survey)

@@ -63,7 +63,7 @@ def test_command_without_a_node_shows_progress(
     unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # On a slow machine, the search index would report its progress too.
-    monkeypatch.setattr("mesh.features.index.service.PROGRESS_S", 3_600.0)
+    monkeypatch.setattr("mesh.features.index.waiting.PROGRESS_S", 3_600.0)
     app, shown = App(), list[str]()
     app.set_home(shutil.copytree(unsaved, tmp_path / "one"))
     monkeypatch.setattr(App, "progress", lambda _, text: shown.append(text))

@@ -171,7 +171,7 @@ async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
 
 
 async def test_a_long_call_shows_its_progress_only_to_a_caller_that_asks(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.features.index.service.PROGRESS_S", 0)
+    monkeypatch.setattr("mesh.features.index.waiting.PROGRESS_S", 0)
     monkeypatch.setattr("mesh.api.socket.jsonl.ACTIVITY_S", 0)
     monkeypatch.setattr("mesh.operations.timeslice.SLICE_S", 0)
     async with served(tmp_path) as connect:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.features.automation.runner import Runner
-from mesh.features.index import service, subtrees
+from mesh.features.index import indexer, service, subtrees
 from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import mesh_of
 
@@ -47,7 +47,7 @@ async def test_phase_of_evicted_tasks_is_complete(tmp_path: Path, is_indexed: bo
 async def test_large_listing_waits_for_the_index(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "SHORT_QUEUE", 0)
+    monkeypatch.setattr(indexer, "SHORT_QUEUE", 0)
     monkeypatch.setattr(subtrees, "_WALKED_MAX", 0)
     monkeypatch.delattr(subtrees, "walk")
     async with mesh_of(tmp_path) as mesh:

@@ -9,7 +9,7 @@ import trio
 from attrs import evolve
 
 from mesh.features.budgets.spending import spending_on
-from mesh.features.index import service
+from mesh.features.index import indexer, periods, service
 from mesh.features.index.items import ItemReader
 from mesh.features.runs.metering import keep_metering
 from mesh.node import clock
@@ -57,9 +57,10 @@ def rebuilding(tmp_path, monkeypatch):
             await anna.do(operation, node="/Jobs", **limit)
             await anna.new("another", under="/Jobs")
             service.index_of(anna.node).rebuild("a test")
-            service.index_of(anna.node)._attach()
-            monkeypatch.setattr(service, "BLOCKING_ITEMS_MAX", RECENT - 1)
-            monkeypatch.setattr(service, "SHORT_QUEUE", 0)
+            service.index_of(anna.node).indexer.attach()
+            monkeypatch.setattr(indexer, "BLOCKING_ITEMS_MAX", RECENT - 1)
+            monkeypatch.setattr(periods, "BLOCKING_ITEMS_MAX", RECENT - 1)
+            monkeypatch.setattr(indexer, "SHORT_QUEUE", 0)
             yield anna, old, mesh.nursery
 
     return opened
@@ -83,7 +84,8 @@ async def test_a_claim_waits_for_the_period_alone(rebuilding, is_rate, room, wai
 async def test_a_new_member_claims_after_reading_runs_and_indexing_no_task(
     tmp_path, monkeypatch, restarts
 ):
-    monkeypatch.setattr(service, "BLOCKING_ITEMS_MAX", RECENT - 1)
+    monkeypatch.setattr(indexer, "BLOCKING_ITEMS_MAX", RECENT - 1)
+    monkeypatch.setattr(periods, "BLOCKING_ITEMS_MAX", RECENT - 1)
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         await anna.new("Jobs", kind="project")
@@ -139,7 +141,7 @@ async def test_a_longer_period_adds_the_older_runs(rebuilding):
 async def test_a_long_wait_delays_reads_of_the_budget_and_no_result(rebuilding, monkeypatch):
     monkeypatch.setattr(provisional, "WAIT_S_MAX", 0.01)
     async with rebuilding(runs=9, hard=True) as (anna, _, _):
-        monkeypatch.setattr(service.Index, "complete_cover", staticmethod(trio.sleep_forever))
+        monkeypatch.setattr(periods.Periods, "complete", staticmethod(trio.sleep_forever))
         for operation in ("budget_show", "ready", "backlog"):
             with trio.move_on_after(0.1) as patience:
                 await anna.do(operation)
@@ -162,13 +164,13 @@ async def test_an_embedded_node_indexes_history_only_for_a_query(rebuilding, mon
 
 async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(rebuilding, monkeypatch):
     async with rebuilding(runs=9) as (anna, old, _):
-        index, drain = service.index_of(anna.node), service.Index._drain
+        index, drain = service.index_of(anna.node), indexer.Indexer._drain
 
         async def drain_and_ask_for_more(*arguments, **options):
             await drain(*arguments, **options)
             assert not index.covers(0)
 
         assert not index.covers(clock.wall_ms() - 86_400_000)
-        monkeypatch.setattr(service.Index, "_drain", drain_and_ask_for_more)
+        monkeypatch.setattr(indexer.Indexer, "_drain", drain_and_ask_for_more)
         await index.complete_cover()
         assert index.rows("SELECT 1 FROM spent WHERE task = ?", id_bytes(old))

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from mesh.features.budgets.spending import spending_on
-from mesh.features.index import purge, service
+from mesh.features.index import indexer, purge, service
 from mesh.storage.index_file import NAME
 from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.inspecting import SECRET, check_index, contents, files_with, titles
@@ -157,7 +157,7 @@ async def test_a_secret_in_every_task_delays_no_claim(tmp_path, monkeypatch, rea
         leaks = [await paid(anna, "leak", description=SECRET) for _ in range(8)]
         await check_index(anna.node)
         before = await used(anna)
-        monkeypatch.setattr(service, "SHORT_QUEUE", 0)
+        monkeypatch.setattr(indexer, "SHORT_QUEUE", 0)
         for upkeep in partial(remove, anna, "redaction", leaks[0]), partial(erase, anna):
             reads.clear()
             await upkeep()

@@ -13,7 +13,7 @@ import trio
 
 from capability.ids import WorknodeId
 from mesh.core.progress import report_progress_to
-from mesh.features.index import service
+from mesh.features.index import indexer, service, waiting
 from mesh.storage.index_file import NAME
 from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import Member, mesh_of
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.full
 
 
 async def test_a_query_waits_for_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):
-    monkeypatch.setattr(service, "PROGRESS_S", 0)
+    monkeypatch.setattr(waiting, "PROGRESS_S", 0)
     async with mesh_of(tmp_path) as mesh:
         wanted = {f"task {number}" for number in range(30)}
         for title in wanted:
@@ -113,7 +113,7 @@ async def test_index_of_another_log_is_rebuilt(tmp_path: Path) -> None:
 async def test_interrupted_rebuild_continues(
     tmp_path: Path, reads: list[WorknodeId], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "SHORT_QUEUE", 0)
+    monkeypatch.setattr(indexer, "SHORT_QUEUE", 0)
     async with mesh_of(tmp_path) as mesh:
         for number in range(5):
             await mesh.anna.new(f"task {number}")

@@ -73,9 +73,9 @@ async def routine_work(member: Member, random: Random, items: list[str]) -> None
 
 async def background_pass(member: Member) -> None:
     """Index the changes as the background service does, holding the open routine tasks."""
-    index = service.index_of(member.node)
-    index.is_followed = True
-    await index.refresh(TimeSlices(member.node), history=False, held=False, rounds=1)
+    indexer = service.index_of(member.node).indexer
+    indexer.is_followed = True
+    await indexer.refresh(TimeSlices(member.node), history=False, held=False, rounds=1)
 
 
 async def evict(member: Member) -> None:
