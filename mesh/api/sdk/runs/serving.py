@@ -28,6 +28,7 @@ from mesh.api.sdk.runs.handler_context import begin_handling
 from mesh.api.sdk.runs.interruption import CLEAN_UP_S
 from mesh.api.sdk.runs.lingering import Linger
 from mesh.api.sdk.runs.run import CURRENT, STOPPED_HINT, Origin, Run
+from mesh.api.sdk.runs.settlement import Settlement
 from mesh.api.sdk.signatures import signature_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.fair_places import FairPlaces
@@ -321,10 +322,10 @@ class Server:
             with run.observer.in_span():
                 await self._handle(task, run)
         except BaseException as error:
-            if not await run.settle(self._as_failure(error), None):
+            if not await Settlement(run).settle(self._as_failure(error), None):
                 raise
         else:
-            await run.settle(None, task.result)
+            await Settlement(run).settle(None, task.result)
         finally:
             del self._runs[run]
             self._held_at_s.pop(run, None)

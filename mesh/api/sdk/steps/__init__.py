@@ -1,6 +1,7 @@
 """
 The kinds of step: calls whose results a later run gets without making them again.
 
+- `calls` numbers each call, and so gives it its key.
 - `steps` returns a step's stored result, or else computes and stores it.
 - `step_bodies` lets `task.step` recognize a function of `mesh.step`.
 - `step_holds` asks a person about a refused task that was begun without strict replay.

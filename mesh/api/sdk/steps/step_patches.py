@@ -30,7 +30,7 @@ def patching(run: Run, steps: Steps, name: object) -> Callable[[], Awaitable[boo
                 "decide its answer; call it in the handler, before the branches start"
             )
         )
-    called = frozenset[str]() if name in steps.patches.answers else steps.calls_so_far()
+    called = frozenset[str]() if name in steps.patches.answers else steps.calls.so_far()
 
     async def answer() -> bool:
         run.link.require_node("task.patched")

@@ -145,7 +145,7 @@ class Waits:
             raise UsageError(
                 f"invalid name for task.{kind}: {name!r:.60}", hint='pass text, as in name="trial"'
             )
-        return self._steps.call(kind, str(name or kind))
+        return self._steps.calls.make(kind, str(name or kind))
 
     def _give_back(self, wait: _Wait) -> None:
         attempt = self._run.attempt

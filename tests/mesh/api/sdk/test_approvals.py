@@ -48,7 +48,7 @@ def stale_run(m, task):
 def late_steps(m, claimed, *names):
     """Have the node store steps of an earlier run, as it does for one that returns late."""
     for name in names:
-        key = claimed._steps.call("step", name).key
+        key = claimed._steps.calls.make("step", name).key
         step = claimed._steps.line.add(Record(key=key, name=name, text='"unread"'))
         m.ask("loop_report", runs=[[claimed.id, {"attempt": claimed.attempt, "step": step}]])
 

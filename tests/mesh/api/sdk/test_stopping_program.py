@@ -15,7 +15,7 @@ import pytest
 import mesh
 from mesh.api.sdk.process.signal_actions import Action
 from mesh.api.sdk.process.termination import TERMINATION
-from mesh.api.sdk.runs import run as runs
+from mesh.api.sdk.runs import settlement
 from mesh.core.limits import SIGNAL_ECHO_S
 from tests.mesh.api.sdk.serving import fill, stages
 from tests.waiting import WAIT_S_MAX, until, wait_until
@@ -68,7 +68,7 @@ def test_the_same_holds_for_a_task_file(tmp_path, request_stop, caplog):
 def test_the_error_of_a_terminated_program_waits_for_the_signal(
     m, jobs, request_stop, monkeypatch, error
 ):
-    monkeypatch.setattr(runs, "SIGNAL_ECHO_S", WAIT_S_MAX)
+    monkeypatch.setattr(settlement, "SIGNAL_ECHO_S", WAIT_S_MAX)
     [created] = fill(m, jobs, 1)
     signal_comes = threading.Timer(0.2, request_stop)
     raise_in_block(m.claim(created), error, signal_comes.start)
@@ -77,7 +77,7 @@ def test_the_error_of_a_terminated_program_waits_for_the_signal(
 
 
 def test_without_a_stop_that_error_fails_the_task(m, jobs, monkeypatch):
-    monkeypatch.setattr(runs, "SIGNAL_ECHO_S", 0)
+    monkeypatch.setattr(settlement, "SIGNAL_ECHO_S", 0)
     [created] = fill(m, jobs, 1)
     raise_in_block(m.claim(created), TERMINATED, bool)
     assert stages(m, [created]) == ["failed"]
