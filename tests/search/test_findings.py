@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import threading
+import time
+
 import pytest
 
+from mesh.testing import Cluster
 from tests.search.features import event_of
 from tests.search.layout import MAPS
 from tests.search.running import play
@@ -159,3 +163,30 @@ def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
     assert outcome.violations == []
     [parent] = outcome.history.runs["T0"]
     assert parent.end - parent.start < 10
+
+
+@pytest.mark.full
+def test_a_run_from_before_a_reopening_does_not_complete_the_task():
+    """Its host has taken the task over beyond a split, and its thread ends after they have met."""
+    results = ["new", "outdated"]
+    has_started = threading.Event()
+
+    def handle(_task):
+        has_started.set()
+        result = results.pop()
+        time.sleep(60)
+        return result
+
+    with Cluster(["a", "b"], virtual=True) as cluster, cluster.connect("a") as m:
+        task = m.create("Page")
+        m.ask("claim", node=task.id)
+        cluster.converge()
+        cluster.start("b", lambda session: session.serve(handle, under="/"))
+        cluster.partition("a", "b")
+        m.ask("done", node=task.id)
+        while not has_started.is_set():
+            cluster.sleep(10)
+        m.reopen(task)
+        cluster.heal()
+
+        assert m.result(task, 300) == "new"

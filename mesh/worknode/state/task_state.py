@@ -213,7 +213,10 @@ class TaskState:
 
     def _is_new(self, result: Step) -> bool:
         """Return whether the claim behind *result* was made after the task was last reopened."""
-        claim = self.claims[self._author(result), result.attempt]
+        return self.follows_reopening(self.claims[self._author(result), result.attempt])
+
+    def follows_reopening(self, claim: Step) -> bool:
+        """Return whether *claim* was made after the task was last reopened, if it ever was."""
         return sort_key(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:

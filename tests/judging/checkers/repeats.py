@@ -86,6 +86,11 @@ def _second_starts(history: History) -> Iterator[SecondStart]:
                 hosts = {earlier.host, run.host}
                 if run.start < earlier.end:
                     faults = history.faults_of(hosts, earlier.start, run.start)
+                    # The claim of a third run from beyond a split can have ended the earlier one's.
+                    for rival in (it for it in runs[:number] if run.start < it.end):
+                        if rival.host not in hosts:
+                            apart = {earlier.host, rival.host}
+                            faults += history.faults_of(apart, earlier.start, run.start)
                     yield SecondStart("overlaps", earlier, run, faults)
                     break
                 if earlier.outcome == "done":

@@ -98,7 +98,9 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         case task_state.FAILED if OP_RESULT in before_deadline:
             return ClaimState.FAILED
         case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
-            return _superseded(context.node, task)
+            # The result of a run from before a reopening would not answer it.
+            is_current = state.follows_reopening(claim)
+            return _superseded(context.node, task) if is_current else ClaimState.WITHDRAWN
         case _:
             return ClaimState.WITHDRAWN
 
