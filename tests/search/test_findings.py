@@ -196,7 +196,7 @@ def test_a_run_from_before_a_reopening_does_not_complete_the_task():
 def test_of_two_deliveries_the_approved_one_decides_which_messages_were_read():
     """One side of a split gets the message. The other delivers later, after a timeout."""
     played = scenario([["receive", 15], ["step", 0]], [(8, "send", "a")], Review=["T0"])
-    played["events"] = [event_of(6, "silence", "b"), *played["events"], event_of(30, "heal", "b")]
+    played["events"] = [event_of(6, "silence", "b"), *played["events"], event_of(90, "heal", "b")]
     outcome = play(played)
     assert outcome.violations == []
     [final] = outcome.history["final"]
