@@ -101,7 +101,11 @@ class Checkpoint(NamedTuple):
         yield self.overlaid
         for numbers in (self.waiting, range(self.last + 1, last + 1)):
             for n in numbers:
-                yield touched_by(replica.entry_store.data_at(n))
+                # A claim may open the index while its entry is still being written.
+                if (group := replica.writer.group) is not None and group.facts.n == n:
+                    yield {op.node for op in group.ops}
+                else:
+                    yield touched_by(replica.entry_store.data_at(n))
 
 
 def global_digest(entry_store: EntryStore) -> bytes:

@@ -8,6 +8,8 @@ import pytest
 import trio
 from attrs import evolve
 
+from capability.ops import NS_PLAIN
+from mesh.core.writes import SetRegister
 from mesh.features.budgets.spending import spending_on
 from mesh.features.index import indexer, periods, service
 from mesh.features.index.items import ItemReader
@@ -174,3 +176,18 @@ async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(rebuilding
         monkeypatch.setattr(indexer.Indexer, "_drain", drain_and_ask_for_more)
         await index.complete_cover()
         assert index.rows("SELECT 1 FROM spent WHERE task = ?", id_bytes(old))
+
+
+async def test_the_index_opens_while_an_entry_is_being_written(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("Job")
+        await anna.do("search", text="Job")
+        index = service.index_of(anna.node)
+        index.close()
+
+        async with anna.node.one_entry():
+            await anna.node.submit([SetRegister(id_bytes(task), NS_PLAIN, "title", "Zebra")])
+            assert index.indexer.open_quickly()
+
+        assert [it["id"] for it in await anna.do("search", text="Zebra")] == [task]
