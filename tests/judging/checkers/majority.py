@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Iterator
 
 from tests.judging.allowances import Allowance
+from tests.judging.checkers.data import why_lost
 from tests.judging.checkers.repeats import CLAIM_ENDS, INSTANT_S
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import ALL, History, Run, kinds
@@ -121,8 +122,17 @@ def majority_repeats(history: History) -> Findings:
             if _is_undisturbed(history, run, first) and not is_stopped:
                 yield Finding(
                     f"{key}: {effect['run']} repeats {effect['step']!r} at "
-                    f"{history.at(effect['t'])}, which {run.name} ran with the majority"
+                    f"{history.at(effect['t'])}, which {run.name} ran with the majority",
+                    _why_the_line_is_lost(history, first),
                 )
+
+
+def _why_the_line_is_lost(history: History, effect: Line) -> Allowance | None:
+    """A revocation from beyond a split takes a step back, and so those that have built on it."""
+    runs = {effect["run"], *effect.get("after", ())}
+    line = (it for it in history.of(effect["key"], "stored") if it["run"] in runs)
+    is_lost = any(why_lost(history, it) is Allowance.REVOCATION for it in line)
+    return Allowance.REVOCATION if is_lost else None
 
 
 def _is_undisturbed(history: History, run: Run, effect: Line) -> bool:
