@@ -36,5 +36,5 @@ def test_sweep_on_a_cluster_of_two_workers(expected: list[Result]) -> None:
 
 def test_missing_extra_is_reported_with_a_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
-    with pytest.raises(ClusterMissing, match=r"worknode-mesh\[cluster\]"):
+    with pytest.raises(ClusterMissing, match="pip install distributed"):
         list(sweep(simulate, PLANS, cluster="tcp://127.0.0.1:1"))
