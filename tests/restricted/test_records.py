@@ -86,7 +86,7 @@ def test_in_a_split_it_has_a_share_of_its_budget(site):
     assert sorted(paid) == ["office"] * 4 + ["rent"] * 4
 
 
-def test_it_reads_each_message_once_and_the_sender_sees_that(site):
+def test_it_reads_each_message_once_and_the_sender_sees_that(site, caplog):
     task = site.office.create("Page", under=PUBLIC)
     site.grant(site.office.create("Second", kind="project").id)
     site.rent.ask("claim", node=task.id)
@@ -95,10 +95,12 @@ def test_it_reads_each_message_once_and_the_sender_sees_that(site):
         site.office.ask("tell", to=address, text=f"to {address}")
     site.cluster.converge()
 
-    assert len(texts(site.rent)) == 4
+    assert "does not reach rent" in caplog.text, "a message to all may be about any project"
+    assert len(texts(site.rent)) == 3
     assert texts(site.rent) == []
     site.cluster.converge()
-    assert [it["read_by"] for it in site.office.ask("inbox", sent=True)] == [["ada at rent"]] * 4
+    readers = [it["read_by"] for it in site.office.ask("inbox", sent=True)]
+    assert readers == [[], *[["ada at rent"]] * 3]
     with site.cluster.connect("office", session="bob") as bob:
         assert texts(bob) == ["to all"]
 

@@ -113,7 +113,7 @@ async def send(
         **({} if correction is None else {CORRECTION: from_json(correction)}),
     }
     descends = isinstance(correction, dict) and correction.get("descends") is True
-    scopes = [scope, *_subtrees_for_copies(context, address, scope, descends=descends)]
+    scopes = [scope, *(_subtrees_below(context, address, scope) if descends else ())]
     writes: list[Write] = []
     messages = []
     for place in scopes:
@@ -126,28 +126,30 @@ async def send(
         writes += (SetRegister(message, NS_PLAIN, name, it) for name, it in fields.items())
         writes.append(AddToSet(message, NS_PLAIN, RECIPIENTS, address))
     await context.submit(writes)
-    if names := _unable_to_read(context, address, scopes):
+    if names := _unable_to_read(context, address, scope):
         context.warn(f"the message does not reach {', '.join(names)}, which may not read it")
     return message_view(context, messages[0])
 
 
-def _subtrees_for_copies(
-    context: Context, address: str, scope: WorknodeId, *, descends: bool
-) -> list[WorknodeId]:
-    """Return the restricted subtrees within *scope* whose members a message is also meant for."""
+def _subtrees_below(context: Context, address: str, scope: WorknodeId) -> list[WorknodeId]:
+    """Return the restricted subtrees within *scope* that inherit a correction of a task."""
     replica = context.node.replica
     store = replica.store
-    item = scope if address == EVERYBODY else id_bytes(address)
-    if not (store.scopes.restricted and (descends or address == EVERYBODY)):
+    if not store.scopes.restricted:
         return []
+    item = id_bytes(address)
     readers = replica.entry_store.readers.all(context.node.now().wall_ms)
     subtrees = {it for own in readers.values() for it in own if item in store.ancestors(it)}
     may_write = permission_filter(context, CREATE | WRITE)
     return sorted(it for it in subtrees if is_created_in(store, it, scope) and may_write(it))
 
 
-def _unable_to_read(context: Context, address: str, scopes: list[WorknodeId]) -> list[str]:
-    """Name the restricted members that a message is meant for, and that read none of *scopes*."""
+def _unable_to_read(context: Context, address: str, scope: WorknodeId) -> list[str]:
+    """
+    Name the restricted members that a message in the subtree *scope* is also addressed to.
+
+    One to everyone gets no copies, since it may be about any project.
+    """
     replica = context.node.replica
     wall_ms = context.node.now().wall_ms
     names = [
@@ -155,7 +157,7 @@ def _unable_to_read(context: Context, address: str, scopes: list[WorknodeId]) ->
         for member in replica.store.scopes.restricted
         if address in {EVERYBODY, member.hex()}
         and replica.entry_store.readers.of(member, wall_ms)
-        and not any(may_read(replica, member, scope, wall_ms) for scope in scopes)
+        and not may_read(replica, member, scope, wall_ms)
     ]
     return sorted(names)[:_NAMESAKES_MAX]
 

@@ -3,7 +3,7 @@ The messages of `mesh tell` by the task that they address, which has no link to 
 
 A reader that may not write a message marks it as read in its node's profile.
 
-A message to everyone, or to a task above a restricted member's subtree, has a copy in that subtree.
+A person's message to a task above a restricted member's subtree has a copy in that subtree.
 A message and its copies have the same origin key.
 """
 
