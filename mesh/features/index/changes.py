@@ -36,13 +36,13 @@ class Changes:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether nothing has happened since `enqueue_volatile`."""
+        """Whether nothing but progress has been reported since `enqueue_volatile`."""
         replica = self._node.replica
         replica.store.tree  # noqa: B018 - reading it applies queued moves
-        has_changes = self.changed or self.overlaid or replica.pending
+        has_changes = self.changed or self.overlaid or replica.pending.nodes_beyond_progress()
         return not has_changes and self._checked_n == replica.table.last
 
-    def enqueue_volatile(self) -> int:
+    def enqueue_volatile(self, *, with_progress: bool = True) -> int:
         """
         Queue the changed items for indexing, and return the last queue position.
 
@@ -53,7 +53,9 @@ class Changes:
         replica = self._node.replica
         tables = self._connection.tables()
         replica.store.tree  # noqa: B018 - reading it applies queued moves
-        self.changed.update(self.overlaid, replica.pending.nodes())
+        buffered = replica.pending
+        nodes = buffered.nodes() if with_progress else buffered.nodes_beyond_progress()
+        self.changed.update(self.overlaid, nodes)
         self.overlaid.clear()
         if self._checked_n != replica.table.last:
             self._checked_n = replica.table.last

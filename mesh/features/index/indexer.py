@@ -189,7 +189,8 @@ class Indexer:
         """Index the changes without yielding. Return False, and index none, if they are many."""
         if self._changes.is_quiet and self._connection.tables().last_seq == self.coverage.seq:
             return True
-        last_seq = self._changes.enqueue_volatile()
+        # Each run asks for its budget, and would otherwise index all runs that report progress.
+        last_seq = self._changes.enqueue_volatile(with_progress=False)
         query = "SELECT seq, id FROM due WHERE seq > 0 ORDER BY seq LIMIT ?"
         due = self._connection.rows(query, BLOCKING_ITEMS_MAX + 1)
         if len(due) > BLOCKING_ITEMS_MAX:

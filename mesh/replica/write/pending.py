@@ -38,7 +38,7 @@ from mesh.core.limits import (
 )
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister
-from mesh.worknode.state.store import Reported
+from mesh.worknode.state.store import PROGRESS, Reported
 
 LocalWrite = SetRegister | Increment | Append
 
@@ -228,6 +228,11 @@ class PendingRows:
     def nodes(self) -> Collection[WorknodeId]:
         """Return the items that have pending rows."""
         return self._by_node.keys()
+
+    def nodes_beyond_progress(self) -> set[WorknodeId]:
+        """Return the items that have pending rows of anything but their progress."""
+        writes = (row.write for row in self.rows.values())
+        return {write.node for write in writes if (write.ns, write.name) != PROGRESS}
 
     def touches(self, node: WorknodeId) -> bool:
         """Whether an item has a buffered write."""

@@ -9,6 +9,7 @@ import trio
 from attrs import evolve
 
 from capability.ops import NS_PLAIN
+from mesh.core.inputs import LOCAL
 from mesh.core.writes import SetRegister
 from mesh.features.budgets.spending import spending_on
 from mesh.features.index import indexer, periods, service
@@ -16,6 +17,7 @@ from mesh.features.index.items import ItemReader
 from mesh.features.runs.metering import keep_metering
 from mesh.node import clock
 from mesh.operations import provisional
+from mesh.worknode.state.store import PROGRESS
 from mesh.worknode.syntax.text import id_bytes
 from tests.mesh.features.index.inspecting import check_index
 from tests.mesh.features.index.workload import evict
@@ -191,3 +193,19 @@ async def test_the_index_opens_while_an_entry_is_being_written(tmp_path):
             assert index.indexer.open_quickly()
 
         assert [it["id"] for it in await anna.do("search", text="Zebra")] == [task]
+
+
+async def test_a_budget_indexes_no_task_for_its_progress(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("budget_set", node="/", runs=10, hard=True)
+        task = await anna.new("Job")
+        await anna.do("claim", "agent", node=task)
+        root = anna.node.replica.store.root
+        spending_on(anna.node, root)
+        await anna.node.submit([SetRegister(id_bytes(task), *PROGRESS, 50)], level=LOCAL)
+        assert anna.node.replica.pending
+        written = service.index_of(anna.node).indexer.written
+
+        assert [it.used.runs for it in spending_on(anna.node, root)] == [1]
+        assert service.index_of(anna.node).indexer.written == written
