@@ -101,6 +101,9 @@ def test_it_reads_each_message_once_and_the_sender_sees_that(site, caplog):
     site.cluster.converge()
     readers = [it["read_by"] for it in site.office.ask("inbox", sent=True)]
     assert readers == [[], *[["ada at rent"]] * 3]
+    stored = {it["title"]: it["path"] for it in site.office.list(kind="message")}
+    subtrees = (f"/test{PUBLIC}/", "/test/Second/")
+    assert [title for title, path in stored.items() if not path.startswith(subtrees)] == ["to all"]
     with site.cluster.connect("office", session="bob") as bob:
         assert texts(bob) == ["to all"]
 
