@@ -26,7 +26,7 @@ class Changes:
         self._checked_n = 0
 
     def follow(self) -> None:
-        """Begin anew with the node's present store, since the index is being opened."""
+        """Follow the node's current store, since the index is being opened."""
         store = self._node.replica.store
         if not store.feeds(self.changed):
             self.changed = store.follow_across_prunings()

@@ -416,7 +416,7 @@ def _final_line(
     claim = None
     if result is not None:
         claim = replica.table.authors[dot_entry(result.at)], result.attempt
-        # The result of a delivery is written by whoever has approved it.
+        # The member that approves a delivery writes its result.
         delivery = history_of(replica.store, task).current if len(runs) > 1 else None
         if delivery is not None and type(attempt := delivery.document.get("attempt")) is int:
             claim = replica.table.authors[dot_entry(delivery.fact.dot)], attempt
